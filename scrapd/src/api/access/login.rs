@@ -156,18 +156,10 @@ fn token_name(person: &str) -> ApiResult<Name> {
 pub(crate) async fn logout(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.expect_no_input()?;
     let name: Name = name.parse()?;
-    match &request.principal.source {
-        PrincipalSource::Token(own, _) if *own == name => (),
-        PrincipalSource::Token(..)
-        | PrincipalSource::User(_)
-        | PrincipalSource::UserElsewhere(_)
-        | PrincipalSource::Unknown(_) => {
-            return Err(ApiError::new(
-                Code::NotFound,
-                "only the token of the request itself can be revoked here",
-            )
+    if !matches!(&request.principal.source, PrincipalSource::Token(own, _) if *own == name) {
+        let detail = "only the token of the request itself can be revoked here";
+        return Err(ApiError::new(Code::NotFound, detail)
             .hint("an admin can revoke other tokens: `scrapctl token revoke TOKEN`"));
-        }
     }
     api.propose_and_confirm(&request, Command::RevokeToken { name }).await
 }

@@ -136,13 +136,9 @@ pub(crate) async fn join(api: Api, api_request: ApiRequest) -> ApiResult {
     let node = NewNode { name: name.clone(), role, labels, addresses, facts };
     // Admins need no invitation.
     let token = api_request.principal.invitation();
-    let node = match api.propose(&api_request, Command::AddNode { node, token }).await? {
-        Outcome::Node { node } => node,
-        Outcome::Done
-        | Outcome::Unchanged
-        | Outcome::Grain { .. }
-        | Outcome::Operation { .. }
-        | Outcome::Items { .. } => return Err(ApiError::internal("the new node has no id")),
+    let outcome = api.propose(&api_request, Command::AddNode { node, token }).await?;
+    let Outcome::Node { node } = outcome else {
+        return Err(ApiError::internal("the new node has no id"));
     };
     let (index, identity, members) = api.read(|cluster| {
         let members = cluster.nodes.values().map(|node| (node.id, node.addresses.clone()));

@@ -27,7 +27,7 @@ use scrap_host::os::clock;
 use scrap_schema::api::{DryRun, GrainView, OperationView, TRASH_KEPT};
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::id::GrainId;
-use scrap_schema::manifest::{Manifest, ManifestKind, parse};
+use scrap_schema::manifest::{Manifest, ManifestKind, Metadata, parse};
 use scrap_schema::problem::{Code, FieldError};
 use scrap_schema::spec::Adoption;
 use scrap_schema::strict::adopt_key_names;
@@ -237,19 +237,9 @@ fn check_same_name(grain: &Grain, definition: &GrainDefinition) -> ApiResult<()>
 /// Returns the definition of a grain from its manifest.
 pub(crate) fn grain_definition(manifest: Manifest) -> ApiResult<GrainDefinition> {
     let Manifest { metadata, kind, line: _ } = manifest;
-    match kind {
-        ManifestKind::Grain(spec) => Ok(GrainDefinition {
-            name: metadata.name,
-            labels: metadata.labels,
-            annotations: metadata.annotations,
-            spec,
-        }),
-        ManifestKind::Policy(_)
-        | ManifestKind::Node(_)
-        | ManifestKind::Network(_)
-        | ManifestKind::Target(_)
-        | ManifestKind::Object(_) => Err(wrong_kind(&kind, "Grain")),
-    }
+    let ManifestKind::Grain(spec) = kind else { return Err(wrong_kind(&kind, "Grain")) };
+    let Metadata { name, labels, annotations } = metadata;
+    Ok(GrainDefinition { name, labels, annotations, spec })
 }
 
 /// Moves a grain to the trash for 7 days. With `purge`, deletes it with all its data.

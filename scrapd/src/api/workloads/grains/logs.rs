@@ -8,7 +8,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use futures_util::stream::unfold;
-use scrap_host::runtime::{LogChunk, Runtime, RuntimeCause, RuntimeError};
+use scrap_host::runtime::{LogChunk, Runtime, RuntimeCause};
 use scrap_schema::api::{HEADER_EPOCH, HEADER_MISSING, ServiceFilter};
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::problem::Code;
@@ -55,9 +55,12 @@ pub(crate) async fn logs(
     let selection = LogSelection { tail, service, after, from };
     let epoch = api.read(|cluster| cluster.grains.get(&grain).map(|grain| grain.epoch));
     let past = MergedLog::open(&api.daemon.local_node(), grain, selection).await;
-    let past = past.map_err(|error| match follow {
-        false => log_error(&error, &name),
-        true => from_runtime(&error, &name),
+    let past = past.map_err(|error| {
+        if follow || !matches!(error.cause, RuntimeCause::NotRunning) {
+            return from_runtime(&error, &name);
+        }
+        ApiError::new(Code::NotRunning, format!("there is no log of grain `{name}` on this node"))
+            .hint(format!("`scrapctl info {name}` shows what it waits for"))
     })?;
     let missing = HeaderValue::from_str(&past.missing.join(","));
     let next = past.next;
@@ -99,23 +102,6 @@ fn last_start(api: &Api, grain: GrainId, name: &str) -> ApiResult<u64> {
         ApiError::new(Code::NotRunning, detail)
             .hint(format!("`scrapctl logs {name}` shows all output of the grain"))
     })
-}
-
-fn log_error(error: &RuntimeError, name: &str) -> ApiError {
-    match &error.cause {
-        RuntimeCause::NotRunning => ApiError::new(
-            Code::NotRunning,
-            format!("there is no log of grain `{name}` on this node"),
-        )
-        .hint(format!("`scrapctl info {name}` shows what it waits for")),
-        RuntimeCause::Stale { .. }
-        | RuntimeCause::Program { .. }
-        | RuntimeCause::NoUser { .. }
-        | RuntimeCause::NotPossible { .. }
-        | RuntimeCause::NotReady { .. }
-        | RuntimeCause::StillAlive { .. }
-        | RuntimeCause::Io { .. } => from_runtime(error, name),
-    }
 }
 
 /// An open log.

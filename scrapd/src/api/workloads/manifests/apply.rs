@@ -8,7 +8,7 @@ use scrap_decide::state::cluster::{Cluster, Outcome, SecretState};
 use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_schema::access::Role;
-use scrap_schema::api::{ApplyAction, ApplyResult, ApplyView, FieldChange, TRASH_KEPT};
+use scrap_schema::api::{ApplyAction, ApplyView, FieldChange, TRASH_KEPT};
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition, Proposal};
 use scrap_schema::id::GrainId;
 use scrap_schema::manifest::{Manifest, ManifestKind};
@@ -64,12 +64,14 @@ pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     if let Some(refusal) = api.with_view_input(|input| sync_refusal(input, &after)) {
         return Err(refused(refusal));
     }
-    let (index, mut results) = if dry {
-        (before.index, apply_results(expected.map_err(refused)?)?)
+    let (index, outcome) = if dry {
+        (before.index, expected)
     } else {
         let outcome = api.try_propose(&request, command).await?;
-        let outcome = outcome.map_err(refused)?;
-        (api.read(|cluster| cluster.index), apply_results(outcome)?)
+        (api.read(|cluster| cluster.index), outcome)
+    };
+    let Outcome::Items { items: mut results } = outcome.map_err(refused)? else {
+        return Err(ApiError::internal("the change was committed but returned no objects"));
     };
     for result in &mut results {
         result.operation = result.operation.filter(|_| !dry);
@@ -138,19 +140,6 @@ fn dry_run(before: &Cluster, command: Command) -> (Cluster, Result<Outcome, Refu
     let next = copy.index.saturating_add(1);
     let outcome = scrap_decide::apply::apply(&mut copy, next, &proposal).outcome;
     (copy, outcome)
-}
-
-fn apply_results(outcome: Outcome) -> ApiResult<Vec<ApplyResult>> {
-    match outcome {
-        Outcome::Items { items } => Ok(items),
-        Outcome::Done
-        | Outcome::Unchanged
-        | Outcome::Node { .. }
-        | Outcome::Grain { .. }
-        | Outcome::Operation { .. } => {
-            Err(ApiError::internal("the change was committed but returned no objects"))
-        }
-    }
 }
 
 /// Returns the changed fields that restart a grain, as JSON pointers.
