@@ -117,7 +117,9 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         let now = clock::now();
         // In its own task, because a keeper that answers slowly must not delay the new deadlines of the other grains.
         let is_listing = listing.as_ref().is_some_and(|listing| !listing.is_finished());
-        if now.boot.since(listed_at) >= time_between_listings(&local, now.boot) && !is_listing {
+        let interval = local
+            .with_states(|cluster, it| listing_interval(local.me, cluster, &it.facts, now.boot));
+        if now.boot.since(listed_at) >= interval && !is_listing {
             listed_at = now.boot;
             listing = Some(tasks.spawn(list_runs(local.clone())));
         }
@@ -190,12 +192,6 @@ fn start_loops(
     tasks.spawn(proxy::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(shared::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(backup::run(local.clone(), shutdown.clone()));
-}
-
-fn time_between_listings(local: &LocalNode, now: BootTime) -> Span {
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| listing_interval(local.me, cluster, &state.facts, now))
-    })
 }
 
 /// Returns when the state or the facts have changed, or when the next round is due.

@@ -16,6 +16,7 @@ pub(crate) mod usage_history;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::backup::BackupDirs;
 use scrap_host::net::AnyNet;
 use scrap_host::runtime::any::AnyRuntime;
@@ -27,6 +28,7 @@ use scrap_schema::id::{GrainId, Name, NodeId};
 use crate::consensus::Consensus;
 use crate::peer::certificates::CertificateManager;
 use crate::peer::client::PeerClient;
+use agent_state::AgentState;
 use agent_state::handle::Handle;
 
 /// Limit for the wait until a committed entry is applied here.
@@ -71,6 +73,11 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
+    /// Calls `f` with the replicated state and the agent's state. Their locks are always taken in this order.
+    pub(crate) fn with_states<R>(&self, f: impl FnOnce(&Cluster, &mut AgentState) -> R) -> R {
+        self.consensus.read(|cluster| self.agent.with(|state| f(cluster, state)))
+    }
+
     /// Returns the name of a grain.
     pub(crate) fn grain_name(&self, grain: GrainId) -> String {
         self.consensus.read(|cluster| cluster.grain_name(grain))

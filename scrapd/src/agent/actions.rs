@@ -27,9 +27,7 @@ const RENEWAL_ANSWERED: Duration = Duration::from_millis(50);
 
 fn pause(local: &LocalNode) -> Span {
     let now = clock::boot_time();
-    local
-        .consensus
-        .read(|cluster| local.agent.with(|state| agent_pause(local.me, cluster, &state.facts, now)))
+    local.with_states(|cluster, state| agent_pause(local.me, cluster, &state.facts, now))
 }
 
 /// Waits until the next round is due.
@@ -51,38 +49,36 @@ pub(super) fn plan(
     now: Now,
     is_selected: impl Fn(&HostAction) -> bool,
 ) -> Vec<HostAction> {
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| {
-            state.applied(cluster.index);
-            // Until the registration of this start is applied here, the replicated state can be older than what an
-            // earlier start already did.
-            let mut actions = if state.registered.is_some_and(|index| index <= cluster.index) {
-                state.is_voter_off = false;
-                state.forget_old_failures(cluster);
-                state.forget_gone(local.me, cluster);
-                state.facts.note_times(local.me, cluster, now.boot);
-                super::gates::update(local, cluster, state, now);
-                plan_node(local.me, cluster, &state.facts, now)
-            } else if state.is_voter_off {
-                plan_without_voter(local.me, cluster, &state.facts, now)
-            } else {
-                Vec::new()
-            };
-            actions.retain(&is_selected);
-            for action_lock in actions.iter().map(HostAction::lock) {
-                state.facts.busy.insert(action_lock);
-                if let ActionLock::Run(grain)
-                | ActionLock::Limits(grain)
-                | ActionLock::Dataset(grain)
-                | ActionLock::Snapshots(grain)
-                | ActionLock::Metadata(grain) = action_lock
-                    && let Some(grain) = cluster.grains.get(&grain)
-                {
-                    state.record_attempt(action_lock, grain);
-                }
+    local.with_states(|cluster, state| {
+        state.applied(cluster.index);
+        // Until the registration of this start is applied here, the replicated state can be older than what an
+        // earlier start already did.
+        let mut actions = if state.registered.is_some_and(|index| index <= cluster.index) {
+            state.is_voter_off = false;
+            state.forget_old_failures(cluster);
+            state.forget_gone(local.me, cluster);
+            state.facts.note_times(local.me, cluster, now.boot);
+            super::gates::update(local, cluster, state, now);
+            plan_node(local.me, cluster, &state.facts, now)
+        } else if state.is_voter_off {
+            plan_without_voter(local.me, cluster, &state.facts, now)
+        } else {
+            Vec::new()
+        };
+        actions.retain(&is_selected);
+        for action_lock in actions.iter().map(HostAction::lock) {
+            state.facts.busy.insert(action_lock);
+            if let ActionLock::Run(grain)
+            | ActionLock::Limits(grain)
+            | ActionLock::Dataset(grain)
+            | ActionLock::Snapshots(grain)
+            | ActionLock::Metadata(grain) = action_lock
+                && let Some(grain) = cluster.grains.get(&grain)
+            {
+                state.record_attempt(action_lock, grain);
             }
-            actions
-        })
+        }
+        actions
     })
 }
 
@@ -222,8 +218,5 @@ fn is_program_missing(cause: &RuntimeCause) -> bool {
 
 /// Returns whether the running grains have the deadline of the present lease.
 fn has_newest_deadline(local: &LocalNode) -> bool {
-    local.consensus.read(|cluster| {
-        let timing = cluster.timing();
-        local.agent.with(|state| state.facts.extended == state.facts.lease.deadline(timing))
-    })
+    local.with_states(|cluster, it| it.facts.extended == it.facts.lease.deadline(cluster.timing()))
 }

@@ -127,13 +127,11 @@ fn is_current(state: &AgentState, cluster: &Cluster) -> bool {
 }
 
 async fn report(local: &LocalNode) {
-    let outages = local.consensus.read(|cluster| {
-        local.agent.with(|state| {
-            match state.facts.lease.is_held(cluster.timing(), clock::boot_time()) {
-                true => state.outages.due(cluster, clock::wall()),
-                false => Vec::new(),
-            }
-        })
+    let outages = local.with_states(|cluster, state| {
+        match state.facts.lease.is_held(cluster.timing(), clock::boot_time()) {
+            true => state.outages.due(cluster, clock::wall()),
+            false => Vec::new(),
+        }
     });
     if outages.is_empty() {
         return;

@@ -388,16 +388,14 @@ async fn pause(
 
 /// Returns whether the leader waits for a changed report: in an operation, or in a failover to a synchronous copy.
 fn is_urgent(local: &LocalNode, last_report: &LastReport) -> bool {
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| {
-            state.reports.iter().flatten().any(|(grain, report)| {
-                let worked_on =
-                    cluster.grains.get(grain).is_some_and(|grain| grain.operation.is_some());
-                let received = last_report.reports.get(grain);
-                let after_stop = |it: &GrainReport| it.sync.as_ref()?.after_stop;
-                worked_on && has_news(received, report)
-                    || received.is_some_and(|it| after_stop(it) != after_stop(report))
-            })
+    local.with_states(|cluster, state| {
+        state.reports.iter().flatten().any(|(grain, report)| {
+            let worked_on =
+                cluster.grains.get(grain).is_some_and(|grain| grain.operation.is_some());
+            let received = last_report.reports.get(grain);
+            let after_stop = |it: &GrainReport| it.sync.as_ref()?.after_stop;
+            worked_on && has_news(received, report)
+                || received.is_some_and(|it| after_stop(it) != after_stop(report))
         })
     })
 }

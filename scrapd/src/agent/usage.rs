@@ -43,22 +43,19 @@ pub async fn record_usage(local: Arc<LocalNode>, data_dir: PathBuf, ends: Cancel
 
 fn add_samples(local: &LocalNode) {
     let now = clock::wall();
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| {
-            let history = &mut state.usage_history;
-            history.grains.retain(|grain, _| cluster.grains.contains_key(grain));
-            if state.usage != NodeUsage::default() {
-                history.node.record(now, state.usage);
+    local.with_states(|cluster, state| {
+        let history = &mut state.usage_history;
+        history.grains.retain(|grain, _| cluster.grains.contains_key(grain));
+        if state.usage != NodeUsage::default() {
+            history.node.record(now, state.usage);
+        }
+        for (grain, used) in &state.measured {
+            if state.facts.runs.get(grain).is_some_and(|run| run.alive) {
+                let disk = state.facts.data.get(grain).map(|data| data.live).unwrap_or_default();
+                let usage = NodeUsage { cpu: used.cpu, memory: used.memory, disk };
+                history.grains.entry(*grain).or_default().record(now, usage);
             }
-            for (grain, used) in &state.measured {
-                if state.facts.runs.get(grain).is_some_and(|run| run.alive) {
-                    let disk =
-                        state.facts.data.get(grain).map(|data| data.live).unwrap_or_default();
-                    let usage = NodeUsage { cpu: used.cpu, memory: used.memory, disk };
-                    history.grains.entry(*grain).or_default().record(now, usage);
-                }
-            }
-        });
+        }
     });
 }
 

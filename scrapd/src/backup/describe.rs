@@ -43,17 +43,14 @@ pub(super) async fn describe_regularly(local: Arc<LocalNode>, shutdown: Cancella
     // For each dataset: its oldest snapshot, which shows whether it was replaced, and the state that it describes.
     let mut written = BTreeMap::new();
     while shutdown.run_until_cancelled(clock::sleep_aligned(INTERVAL)).await.is_some() {
-        let mut present = local.consensus.read(|cluster| {
-            local.agent.with(|state| {
-                let describe = |(id, data): (&GrainId, &scrap_decide::node::DataFacts)| {
-                    let grain =
-                        cluster.grains.get(id).filter(|it| it.has_dataset && it.is_free())?;
-                    let oldest = data.snapshots.first().map(|snapshot| snapshot.guid);
-                    let json = serde_json::to_string(&description(cluster, grain)).ok()?;
-                    Some((*id, (oldest, data.epoch, json.into_boxed_str())))
-                };
-                state.facts.data.iter().filter_map(describe).collect::<BTreeMap<_, _>>()
-            })
+        let mut present = local.with_states(|cluster, state| {
+            let describe = |(id, data): (&GrainId, &scrap_decide::node::DataFacts)| {
+                let grain = cluster.grains.get(id).filter(|it| it.has_dataset && it.is_free())?;
+                let oldest = data.snapshots.first().map(|snapshot| snapshot.guid);
+                let json = serde_json::to_string(&description(cluster, grain)).ok()?;
+                Some((*id, (oldest, data.epoch, json.into_boxed_str())))
+            };
+            state.facts.data.iter().filter_map(describe).collect::<BTreeMap<_, _>>()
         });
         let mut failed = Vec::new();
         for (grain, state) in

@@ -49,10 +49,8 @@ pub(super) async fn take_snapshot(
     let warnings = join_all(members.iter().map(|it| prepare(local, *it))).await;
     let reserve = |member: &GrainId| {
         let lock = local.agent.reserve(ActionLock::Snapshots(*member))?;
-        let name = local.consensus.read(|cluster| {
-            local
-                .agent
-                .with(|it| snapshot_name(local.me, cluster, &it.facts, clock::now(), *member))
+        let name = local.with_states(|cluster, it| {
+            snapshot_name(local.me, cluster, &it.facts, clock::now(), *member)
         })?;
         Some((lock, (*member, name)))
     };

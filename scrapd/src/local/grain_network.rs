@@ -150,19 +150,17 @@ async fn apply_network(local: &LocalNode) -> Result<BTreeMap<GrainId, Attachment
 /// Sets the grains whose packets are held from the next change of the network on. Returns them, and whether the
 /// replicated state is newer than everything that an earlier daemon has acted on.
 fn set_held(local: &LocalNode) -> (BTreeSet<GrainId>, bool) {
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| {
-            // A node without a queue would drop the packets that may leave.
-            let passes = |grain: &Grain| {
-                state.gate_problem.is_some()
-                    && release_limit(cluster, &state.facts, grain.id, clock::now()) == u64::MAX
-            };
-            let held = gated_grains(local.me, cluster).filter(|it| !it.is_volume() && !passes(it));
-            let held = held.map(|grain| grain.id).collect();
-            let is_current = state.registered.is_some_and(|index| cluster.index >= index);
-            local.host.net.set_held(&held, is_current);
-            (held, is_current)
-        })
+    local.with_states(|cluster, state| {
+        // A node without a queue would drop the packets that may leave.
+        let passes = |grain: &Grain| {
+            state.gate_problem.is_some()
+                && release_limit(cluster, &state.facts, grain.id, clock::now()) == u64::MAX
+        };
+        let held = gated_grains(local.me, cluster).filter(|it| !it.is_volume() && !passes(it));
+        let held = held.map(|grain| grain.id).collect();
+        let is_current = state.registered.is_some_and(|index| cluster.index >= index);
+        local.host.net.set_held(&held, is_current);
+        (held, is_current)
     })
 }
 

@@ -136,9 +136,7 @@ pub(super) async fn start(
 
 fn current_deadline(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Option<BootTime> {
     let (me, now) = (local.me, clock::now());
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| start_deadline(me, cluster, &state.facts, now, (grain, epoch)))
-    })
+    local.with_states(|cluster, it| start_deadline(me, cluster, &it.facts, now, (grain, epoch)))
 }
 
 /// Writes the secrets of a grain to memory, and returns their folder. An application always has one, because an update

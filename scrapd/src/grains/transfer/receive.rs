@@ -170,11 +170,9 @@ fn check_offer(
     grain: GrainId,
     offer: &OfferBody,
 ) -> Result<Admitted, ReceiveError> {
-    local.consensus.read(|cluster| {
-        local.agent.with(|state| {
-            admit(local.me, cluster, cluster.grains.get(&grain), &offer.to_offer(), &state.facts)
-                .map_err(|why| ReceiveError::NotAdmitted { grain, why })
-        })
+    local.with_states(|cluster, state| {
+        admit(local.me, cluster, cluster.grains.get(&grain), &offer.to_offer(), &state.facts)
+            .map_err(|why| ReceiveError::NotAdmitted { grain, why })
     })
 }
 
