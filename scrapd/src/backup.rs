@@ -28,8 +28,7 @@ use std::time::Duration;
 
 use scrap_decide::state::cluster::{Cluster, Job, Task};
 use scrap_decide::state::rules::node_of_target;
-use scrap_host::os::clock;
-use scrap_schema::command::{BackupCommand, JobResult, Proposal};
+use scrap_schema::command::{BackupCommand, JobResult};
 use scrap_schema::id::Name;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -125,9 +124,8 @@ async fn perform(local: Arc<LocalNode>, name: Name, job: Job, cancel: Cancellati
         }
     };
     let report = BackupCommand::ReportJob { target: name, job: job.id, node: local.me, result };
-    let proposal = || Proposal::own(clock::wall(), report.clone().into());
     let commit = async {
-        while local.consensus.propose(proposal()).await.is_err() {
+        while local.consensus.propose_own(report.clone().into()).await.is_err() {
             tokio::time::sleep(RETRY).await;
         }
     };

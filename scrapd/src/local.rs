@@ -23,9 +23,10 @@ use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::runtime::guard::AnyGuard;
 use scrap_host::runtime::secrets::SecretsDir;
 use scrap_host::storage::any::AnyDatasets;
+use scrap_schema::command::Command;
 use scrap_schema::id::{GrainId, Name, NodeId};
 
-use crate::consensus::Consensus;
+use crate::consensus::{Consensus, ProposeError};
 use crate::peer::certificates::CertificateManager;
 use crate::peer::client::PeerClient;
 use agent_state::AgentState;
@@ -86,6 +87,13 @@ impl LocalNode {
     /// Replaces the ids in a message by names.
     pub(crate) fn with_names(&self, message: &str) -> String {
         self.consensus.read(|cluster| cluster.with_names(message))
+    }
+
+    /// Proposes a report, and waits until it is applied here. A refusal is not an error.
+    pub(crate) async fn commit(&self, command: Command) -> Result<(), ProposeError> {
+        let committed = self.consensus.propose_own(command).await?;
+        self.wait_applied(committed.index).await;
+        Ok(())
     }
 
     /// Waits until an entry of the log is applied on this node. Gives up after a few seconds, because the node may be

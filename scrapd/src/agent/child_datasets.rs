@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use scrap_decide::facts::host_alerts::child_dataset_reports;
-use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetError, DatasetOptions, Datasets as _};
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::node::ChildDatasets;
@@ -31,8 +30,8 @@ pub(super) async fn adopt(
         false => Vec::new(),
     };
     if !children.is_empty() {
-        let proposal = Proposal::own(clock::wall(), Command::AdoptChildren { grain, children });
-        let committed = local.consensus.propose(proposal).await?;
+        let committed =
+            local.consensus.propose_own(Command::AdoptChildren { grain, children }).await?;
         committed.outcome?;
         local.wait_applied(committed.index).await;
     }
@@ -62,12 +61,9 @@ pub(super) async fn report_child_datasets(
 ) {
     let commands = local.consensus.read(|cluster| child_dataset_reports(local.me, cluster, found));
     for command in commands {
-        match local.consensus.propose(Proposal::own(clock::wall(), command)).await {
-            Ok(committed) => local.wait_applied(committed.index).await,
-            Err(error) => {
-                warn!(%error, "cannot report the child datasets of a grain");
-                return;
-            }
+        if let Err(error) = local.commit(command).await {
+            warn!(%error, "cannot report the child datasets of a grain");
+            return;
         }
     }
 }

@@ -16,7 +16,7 @@ use scrap_decide::replication::stream_priority;
 use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets, Frozen};
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
 use scrap_schema::time::BootTime;
@@ -340,9 +340,7 @@ async fn send(
 }
 
 async fn propose_report(local: &LocalNode, command: Command) -> ActionResult {
-    let proposal = Proposal::own(clock::wall(), command);
-    let committed = local.consensus.propose(proposal).await?;
     // A refusal means that the state has changed. The next round decides again, after the new state is applied here.
-    local.wait_applied(committed.index).await;
+    local.commit(command).await?;
     Ok(Vec::new())
 }

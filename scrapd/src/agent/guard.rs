@@ -9,7 +9,7 @@ use scrap_decide::leader::lease;
 use scrap_host::os::clock;
 use scrap_host::os::sys::advice::LIST_PORTS;
 use scrap_host::runtime::guard::{AnyGuard, Attestation, LENGTH};
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::time::BootTime;
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
@@ -175,9 +175,8 @@ async fn commit_if_valid(local: &LocalNode, attestation: Attestation) {
     let Some(command) = command else { return };
     let name = local.consensus.read(|cluster| cluster.node_name(node));
     info!(node = name, "the guard of the node confirms that no grain runs there any more");
-    let proposal = Proposal::own(clock::wall(), command);
     // The guard repeats its datagram, so a lost proposal does not matter.
-    if let Err(error) = local.consensus.propose(proposal).await {
+    if let Err(error) = local.consensus.propose_own(command).await {
         debug!(%error, "cannot commit the confirmation of a guard");
     }
 }

@@ -16,7 +16,7 @@ use scrap_decide::facts::observed::LeaderContact;
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_schema::availability::OutageCause;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Health;
 use scrap_schema::time::{BootTime, Timestamp};
@@ -137,11 +137,8 @@ async fn report(local: &LocalNode) {
         return;
     }
     let command = Command::RecordOutages { node: local.me, outages: outages.clone() };
-    match local.consensus.propose(Proposal::own(clock::wall(), command)).await {
-        Ok(committed) => {
-            local.wait_applied(committed.index).await;
-            local.agent.with(|state| state.outages.record_committed(&outages));
-        }
+    match local.commit(command).await {
+        Ok(()) => local.agent.with(|state| state.outages.record_committed(&outages)),
         Err(error) => debug!(%error, "cannot report outages yet"),
     }
 }

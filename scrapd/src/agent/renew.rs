@@ -12,7 +12,7 @@ use scrap_decide::node::ActionFailure;
 use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_host::runtime::guard::Token;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, GrainId, NodeId};
 use scrap_schema::node::{
     Addresses, GrainReport, NodeFacts, Renewal, RenewalAnswer, RenewalStatus,
@@ -99,7 +99,7 @@ async fn complete_facts(renewer: &Renewer) {
             // If the node is not registered any more, this refuses the command. It must not register this start again.
             seen: Some(0),
         };
-        if let Err(error) = local.consensus.propose(Proposal::own(clock::wall(), command)).await {
+        if let Err(error) = local.consensus.propose_own(command).await {
             tracing::debug!(%error, "cannot report the facts about this machine");
         }
     }
@@ -219,8 +219,7 @@ async fn register(renewer: &Renewer) -> Result<BootId, NotRegistered> {
         again: local.agent.with(|state| state.registered.is_some()),
         seen: Some(local.consensus.read(|cluster| cluster.index)),
     };
-    let proposal = Proposal::own(clock::wall(), command);
-    let committed = local.consensus.propose(proposal).await.map_err(|error| {
+    let committed = local.consensus.propose_own(command).await.map_err(|error| {
         tracing::debug!(%error, "not registered yet");
         NotRegistered::NotNow
     })?;

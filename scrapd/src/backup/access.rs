@@ -6,9 +6,8 @@ use std::sync::{Arc, OnceLock};
 use scrap_decide::apply::proposal_policy::require_versions;
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
-use scrap_host::os::clock;
 use scrap_schema::backup::BackupError;
-use scrap_schema::command::{BackupCommand, Command, Proposal};
+use scrap_schema::command::{BackupCommand, Command};
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::spec::TargetSpec;
 use tokio::sync::OwnedMutexGuard;
@@ -206,7 +205,7 @@ impl OpenTarget {
             let report: Command = BackupCommand::ReportDamage { target, node, disk, error }.into();
             if consensus.read(|cluster| require_versions(cluster, &report)).is_ok() {
                 // If this fails, a later verification finds the damage.
-                drop(consensus.propose(Proposal::own(clock::wall(), report)).await);
+                drop(consensus.propose_own(report).await);
             }
         }
         result.and_then(|value| closed.map(|()| value))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use scrap_host::backup::{device_list, find_disks};
 use scrap_host::os::clock;
-use scrap_schema::command::{BackupCommand, Proposal};
+use scrap_schema::command::BackupCommand;
 use scrap_schema::id::Name;
 use scrap_schema::spec::TargetSpec;
 use tokio_util::sync::CancellationToken;
@@ -62,6 +62,6 @@ async fn report(local: &LocalNode, name: &Name, present: &[Name]) {
     if disk != known {
         let command = BackupCommand::ReportDisk { target: name.clone(), node: local.me, disk };
         // The next round repeats a report that has failed.
-        drop(local.consensus.propose(Proposal::own(clock::wall(), command.into())).await);
+        drop(local.consensus.propose_own(command.into()).await);
     }
 }

@@ -8,10 +8,9 @@ use std::time::Duration;
 use scrap_decide::state::cluster::{BackupSource, Cluster};
 use scrap_decide::state::rules::{awaited_backup, find_backup};
 use scrap_host::backup::{Progress, TargetError};
-use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, DatasetOptions, Datasets as _};
 use scrap_schema::backup::BackupError;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;
@@ -122,9 +121,7 @@ impl Load<'_> {
     async fn fail_operation(&self, why: String) -> Result<(), BackupError> {
         let (grain, operation, node) = (self.grain, self.source.operation, self.local.me);
         let command = Command::OperationStuck { grain, operation, node, why };
-        let committed = self.local.consensus.propose(Proposal::own(clock::wall(), command)).await;
-        self.local.wait_applied(committed.map_err(local_error)?.index).await;
-        Ok(())
+        self.local.commit(command).await.map_err(local_error)
     }
 
     /// Returns the name of the backup on its target. A repair changes it.

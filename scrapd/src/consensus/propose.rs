@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use scrap_schema::command::Proposal;
+use scrap_host::os::clock;
+use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -78,6 +79,11 @@ impl Consensus {
                 }
             }
         }
+    }
+
+    /// Proposes a command of this node with the present time.
+    pub(crate) async fn propose_own(&self, command: Command) -> Result<Committed, ProposeError> {
+        self.propose(Proposal::own(clock::wall(), command)).await
     }
 
     /// Proposes a change that this node has decided as the leader. Never forwards it, because the next leader may have

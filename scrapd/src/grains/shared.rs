@@ -18,7 +18,7 @@ use scrap_host::os::clock;
 use scrap_host::os::devices::SOUND;
 use scrap_host::runtime::{Device, Mount, Runtime as _, SharedOwners};
 use scrap_host::storage::datasets::Datasets as _;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
@@ -261,12 +261,8 @@ async fn report(local: &LocalNode, offer: NodeOffer) {
         let node = cluster.nodes.get(&local.me).filter(|it| it.liveness.is_online());
         node.is_some_and(|it| it.offer != offer) && cluster.all_run(Feature::Devices.since())
     });
-    if !is_new {
-        return;
-    }
-    let proposal = Proposal::own(clock::wall(), Command::OfferChanged { node: local.me, offer });
-    match local.consensus.propose(proposal).await {
-        Ok(committed) => local.wait_applied(committed.index).await,
-        Err(error) => tracing::debug!(%error, "cannot report the devices; retrying"),
+    let command = Command::OfferChanged { node: local.me, offer };
+    if is_new && let Err(error) = local.commit(command).await {
+        tracing::debug!(%error, "cannot report the devices; retrying");
     }
 }

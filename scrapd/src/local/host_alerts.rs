@@ -10,7 +10,7 @@
 use scrap_decide::facts::host_alerts::{HostAlert, pool_alert, should_report};
 use scrap_host::os::clock;
 use scrap_schema::api::ServiceRestarts;
-use scrap_schema::command::{Command, Crash, Proposal};
+use scrap_schema::command::{Command, Crash};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::PoolFacts;
 use scrap_schema::time::BootTime;
@@ -95,7 +95,7 @@ async fn propose(local: &LocalNode, alert: HostAlert, crash: Option<Crash>) -> b
     let Some(boot) = local.agent.with(|state| state.boot) else { return false };
     let HostAlert { what, harmless } = alert;
     let command = Command::ReportHostAlert { node: local.me, boot, what, harmless, crash };
-    let result = local.consensus.propose(Proposal::own(clock::wall(), command)).await;
+    let result = local.consensus.propose_own(command).await;
     if let Err(error) = &result {
         warn!(%error, "cannot report an alert to the cluster");
     }

@@ -8,7 +8,7 @@ use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::image::store::ImageError;
 use scrap_host::os::clock;
 use scrap_schema::api::PullBody;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
 use scrap_schema::operation::Work;
 use scrap_schema::spec::app::{App, Service, Version};
@@ -84,7 +84,7 @@ async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     let (labels, annotations) = (grain.labels.clone(), grain.annotations.clone());
     let if_index = Some(grain.modified);
     let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
-    local.consensus.propose(Proposal::own(clock::wall(), command)).await?.outcome?;
+    local.consensus.propose_own(command).await?.outcome?;
     Ok(())
 }
 
