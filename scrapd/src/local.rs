@@ -16,7 +16,7 @@ pub(crate) mod usage_history;
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::backup::BackupDirs;
 use scrap_host::net::AnyNet;
 use scrap_host::runtime::any::AnyRuntime;
@@ -77,6 +77,19 @@ impl LocalNode {
     /// Calls `f` with the replicated state and the agent's state. Their locks are always taken in this order.
     pub(crate) fn with_states<R>(&self, f: impl FnOnce(&Cluster, &mut AgentState) -> R) -> R {
         self.consensus.read(|cluster| self.agent.with(|state| f(cluster, state)))
+    }
+
+    /// Returns whether a grain exists and meets a condition.
+    pub(crate) fn grain_is(&self, grain: GrainId, condition: impl FnOnce(&Grain) -> bool) -> bool {
+        self.consensus.read(|cluster| cluster.grains.get(&grain).is_some_and(condition))
+    }
+
+    /// Returns the nodes that are online, except this one.
+    pub(crate) fn other_online_nodes(&self) -> Vec<NodeId> {
+        self.consensus.read(|cluster| {
+            let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
+            online.map(|node| node.id).filter(|node| *node != self.me).collect()
+        })
     }
 
     /// Returns the name of a grain.

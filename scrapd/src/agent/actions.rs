@@ -53,7 +53,7 @@ pub(super) fn plan(
         state.applied(cluster.index);
         // Until the registration of this start is applied here, the replicated state can be older than what an
         // earlier start already did.
-        let mut actions = if state.registered.is_some_and(|index| index <= cluster.index) {
+        let mut actions = if state.is_current(cluster) {
             state.is_voter_off = false;
             state.forget_old_failures(cluster);
             state.forget_gone(local.me, cluster);

@@ -108,11 +108,8 @@ pub(super) async fn after_measurement(local: &LocalNode, grain: GrainId, updates
 pub(super) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken) {
     while !shutdown.is_cancelled() {
         let (has_gates, running): (bool, Vec<GrainId>) = local.agent.with(|state| {
-            let runs = |grain: &GrainId| state.facts.runs.get(grain).is_some_and(|run| run.alive);
-            (
-                !state.facts.gates.is_empty(),
-                state.facts.gates.keys().copied().filter(runs).collect(),
-            )
+            let running = state.facts.gates.keys().copied().filter(|it| state.is_alive(*it));
+            (!state.facts.gates.is_empty(), running.collect())
         });
         if has_gates {
             let problem = open_queue(&local).await.err();

@@ -107,9 +107,7 @@ fn apply_listing(
 
 /// Measures the resources that grains and the node use. Then releases unused memory to the kernel.
 pub(super) async fn measure(local: Arc<LocalNode>) {
-    let alive: Vec<GrainId> = local.agent.with(|state| {
-        state.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain).collect()
-    });
+    let alive: Vec<GrainId> = local.agent.with(|state| state.alive_grains().collect());
     let usages = local.host.runtime.usage_of_all(&alive).await;
     let now = clock::boot_time();
     let mut updates: Vec<Update> =

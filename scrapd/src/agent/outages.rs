@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use scrap_decide::facts::availability::{OutageTracker, resolution};
 use scrap_decide::facts::observed::LeaderContact;
-use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_schema::availability::OutageCause;
 use scrap_schema::command::Command;
@@ -29,7 +28,6 @@ use tracing::{debug, warn};
 use super::probes::Prober;
 use crate::data_dir::write_whole;
 use crate::local::LocalNode;
-use crate::local::agent_state::AgentState;
 use crate::local::restarts::StartCause;
 
 /// Name of the file in the data folder.
@@ -112,7 +110,7 @@ fn advance(local: &LocalNode) -> (bool, Option<Span>, (u64, Option<Timestamp>)) 
     local.consensus.read(|cluster| {
         let interval = cluster.grains.values().filter_map(|grain| resolution(cluster, grain)).min();
         local.agent.with(|state| {
-            let (now, is_current) = (clock::now(), is_current(state, cluster));
+            let (now, is_current) = (clock::now(), state.is_current(cluster));
             state.contact.advance(leader, state.facts.lease, cluster.timing(), now);
             state.outages.advance(local.me, cluster, is_current, now.wall);
             let snapshots = state.facts.data.values().filter_map(|data| data.snapshots.last());
@@ -120,10 +118,6 @@ fn advance(local: &LocalNode) -> (bool, Option<Span>, (u64, Option<Timestamp>)) 
             (state.outages.take_changed(), interval, writes)
         })
     })
-}
-
-fn is_current(state: &AgentState, cluster: &Cluster) -> bool {
-    state.registered.is_some_and(|index| index <= cluster.index)
 }
 
 async fn report(local: &LocalNode) {

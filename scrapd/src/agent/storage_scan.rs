@@ -79,10 +79,7 @@ fn clear_secrets(local: &LocalNode) {
     // A grain that is being started has secrets before it runs. The two locks are taken one after the other, never
     // together.
     let mut grains = local.consensus.read(|cluster| needs_secrets(cluster, local.me));
-    grains.extend(local.agent.with(|state| {
-        let runs = state.facts.runs.iter().filter(|(_, run)| run.alive);
-        runs.map(|(grain, _)| *grain).collect::<Vec<_>>()
-    }));
+    grains.extend(local.agent.with(|state| state.alive_grains().collect::<Vec<_>>()));
     if let Err(error) = local.host.secrets.retain_grains(&grains) {
         warn!(%error, "cannot remove the secrets of grains that do not run here");
     }
@@ -158,7 +155,9 @@ async fn record_sizes(local: &LocalNode, list: &[Dataset]) {
         let DatasetId::Grain(grain) = dataset.id else { continue };
         let mut live = dataset.live;
         // This backend has to read all directories for a current size.
-        if matches!(local.host.datasets, AnyDatasets::Dir(_)) && needs_measuring(local, grain) {
+        if matches!(local.host.datasets, AnyDatasets::Dir(_))
+            && local.grain_is(grain, |it| it.spec.has_auto_disk() && it.standbys.is_empty())
+        {
             live = local.host.datasets.written(dataset.id).await.map_or(live, |it| it.head);
         }
         let used = Bytes(dataset.used.0.saturating_sub(dataset.live.0).saturating_add(live.0));
@@ -170,15 +169,6 @@ async fn record_sizes(local: &LocalNode, list: &[Dataset]) {
             }
         });
     }
-}
-
-fn needs_measuring(local: &LocalNode, grain: GrainId) -> bool {
-    local.consensus.read(|cluster| {
-        cluster
-            .grains
-            .get(&grain)
-            .is_some_and(|it| it.spec.has_auto_disk() && it.standbys.is_empty())
-    })
 }
 
 /// Measures orphans. Logs each failure; the attempt is repeated after a pause.

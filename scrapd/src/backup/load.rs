@@ -65,7 +65,7 @@ pub async fn load(
     let work = async {
         // Each restic needs some hundred megabytes of memory, and a recovery restores all grains at once.
         let _turn = local.agent.turn("restores of grains").lock_owned().await;
-        let needs_images = before.is_some() || is_test(local, grain);
+        let needs_images = before.is_some() || local.grain_is(grain, |it| it.backups.is_test);
         let Some(()) = load.get_images(needs_images).await? else { return Ok(None) };
         if before.is_some() { load.replace_data().await } else { load.create_data().await }
     };
@@ -82,7 +82,9 @@ pub async fn load(
         }
         (Ok(None), _) => (),
         (Err(error), None) => {
-            if load.is_damaged.load(Ordering::Relaxed) || is_test(local, grain) {
+            if load.is_damaged.load(Ordering::Relaxed)
+                || local.grain_is(grain, |it| it.backups.is_test)
+            {
                 load.fail_operation(format!("the backup cannot be restored: {error}")).await?;
             }
             return Err(error.into());
@@ -102,10 +104,6 @@ fn awaited(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Option<BackupSour
     local.consensus.read(|cluster| {
         awaited_backup(cluster.grains.get(&grain).filter(|grain| grain.epoch == epoch)?).cloned()
     })
-}
-
-fn is_test(local: &LocalNode, grain: GrainId) -> bool {
-    local.consensus.read(|it| it.grains.get(&grain).is_some_and(|it| it.backups.is_test))
 }
 
 /// Returns the damage of the target if the operation of a new grain has ended. Further attempts wait for the repair,
@@ -199,11 +197,7 @@ impl Load<'_> {
 
     /// Restores the top folder of a volume, whose owner determines the owners of all files in grains with a `user`.
     async fn restore_top(&self, open: &OpenTarget) -> Result<(), TargetError> {
-        let is_volume = self
-            .local
-            .consensus
-            .read(|it| it.grains.get(&self.grain).is_some_and(|it| it.is_volume()));
-        if !is_volume {
+        if !self.local.grain_is(self.grain, |it| it.is_volume()) {
             return Ok(());
         }
         open.target.restore_top(&self.location(), &self.local.host.datasets.path(self.grain)).await

@@ -2,7 +2,6 @@
 
 use scrap_host::backup::{RepositoryLock, TargetError, TargetErrorKind, is_lock_owner_gone};
 use scrap_schema::backup::BackupError;
-use scrap_schema::id::NodeId;
 
 use super::access::OpenTarget;
 use crate::local::LocalNode;
@@ -37,10 +36,7 @@ pub(super) async fn despite_stale_locks<T, F: Future<Output = Result<T, TargetEr
 
 /// Returns whether a node with the host name of a lock confirms that its process has ended, and none contradicts.
 async fn is_gone(local: &LocalNode, lock: &RepositoryLock) -> bool {
-    let others: Vec<NodeId> = local.consensus.read(|cluster| {
-        let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
-        online.map(|node| node.id).filter(|node| *node != local.me).collect()
-    });
+    let others = local.other_online_nodes();
     let mut answers = Vec::from_iter(is_lock_owner_gone(lock));
     for node in others {
         match local.peers.is_lock_owner_gone(node, lock).await {

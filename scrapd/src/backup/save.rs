@@ -103,8 +103,7 @@ pub(super) async fn take_snapshot(
 /// Runs the `preSnapshot` program of a running grain. Returns a warning if it fails.
 async fn prepare(local: &Arc<LocalNode>, grain: GrainId) -> Option<String> {
     let backup = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.backup.clone());
-    let is_running =
-        local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|run| run.alive));
+    let is_running = local.agent.with(|state| state.is_alive(grain));
     let why =
         run_program(local, grain, &backup.filter(|_| is_running)?.pre_snapshot).await.err()?;
     Some(format!("its `preSnapshot` program failed: {why}"))

@@ -182,13 +182,11 @@ async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
 async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     let lock = local.host.apps.lock(grain).await;
     let wanted = Wanted::read(local, grain);
-    let may_run = local.agent.with(|state| {
-        let is_alive = state.facts.runs.get(&grain).is_some_and(|run| run.alive);
-        is_alive || state.facts.busy.contains(&ActionLock::Run(grain))
-    });
+    let may_run = local
+        .agent
+        .with(|state| state.is_alive(grain) || state.facts.busy.contains(&ActionLock::Run(grain)));
     // The owner loads the images with the backup.
-    let awaits_backup =
-        local.consensus.read(|it| it.grains.get(&grain).and_then(awaited_backup).is_some());
+    let awaits_backup = local.grain_is(grain, |it| awaited_backup(it).is_some());
     let work = async {
         // Unpacking can run with the ids of the grain, so a start or a stop of the grain would end it.
         if may_run {

@@ -70,7 +70,7 @@ pub(crate) async fn update_regularly(local: Arc<LocalNode>, shutdown: Cancellati
 /// Returns whether nothing is left to do. A grain that does not run gets its names at its start.
 async fn write_if_running(local: &LocalNode, id: GrainId) -> bool {
     let lock = ActionLock::Run(id);
-    let runs = || local.agent.with(|state| state.facts.runs.get(&id).is_some_and(|run| run.alive));
+    let runs = || local.agent.with(|state| state.is_alive(id));
     // The lock would give a stopped grain its address.
     if !runs() {
         return !local.agent.with(|state| state.facts.busy.contains(&lock));

@@ -185,6 +185,11 @@ impl AgentState {
         self.facts.lease = self.lease_holder.lease();
     }
 
+    /// Returns whether the replicated state contains the registration of this start.
+    pub(crate) fn is_current(&self, cluster: &Cluster) -> bool {
+        self.registered.is_some_and(|index| index <= cluster.index)
+    }
+
     /// Applies an update.
     pub fn apply_update(&mut self, update: Update) {
         match update {

@@ -158,7 +158,7 @@ fn set_held(local: &LocalNode) -> (BTreeSet<GrainId>, bool) {
         };
         let held = gated_grains(local.me, cluster).filter(|it| !it.is_volume() && !passes(it));
         let held = held.map(|grain| grain.id).collect();
-        let is_current = state.registered.is_some_and(|index| cluster.index >= index);
+        let is_current = state.is_current(cluster);
         local.host.net.set_held(&held, is_current);
         (held, is_current)
     })
@@ -201,9 +201,7 @@ async fn is_free(local: &LocalNode, attachment: &Attachment) -> Result<(), BoxEr
 /// Checks the address of a new grain while its dataset is created. Nothing uses the address yet. Ignores errors,
 /// because the start of the grain repeats the check.
 pub(crate) async fn check_address_early(local: &LocalNode, grain: GrainId) {
-    let is_new = local
-        .consensus
-        .read(|cluster| cluster.grains.get(&grain).is_some_and(|grain| grain.is_new()));
+    let is_new = local.grain_is(grain, Grain::is_new);
     let Some(attachment) = grain_attachment(local, grain).filter(|_| is_new) else { return };
     if is_free(local, &attachment).await.is_ok() {
         let free = (attachment.addresses().collect(), clock::boot_time());
@@ -229,14 +227,11 @@ pub(crate) async fn before_start(
     local: &LocalNode,
     grain: GrainId,
 ) -> Result<Option<Interface>, BoxError> {
-    let (grain_interface, is_new) = local.consensus.read(|cluster| {
-        let grain = cluster.grains.get(&grain);
-        (
-            grain.and_then(|grain| grain_interface(cluster, grain)),
-            grain.is_some_and(|grain| grain.is_new()),
-        )
+    let found = local.consensus.read(|cluster| {
+        let grain = cluster.grains.get(&grain)?;
+        Some((grain_interface(cluster, grain)?, grain.is_new()))
     });
-    let Some(grain_interface) = grain_interface else { return Ok(None) };
+    let Some((grain_interface, is_new)) = found else { return Ok(None) };
     let attachment = attachment(grain, grain_interface);
     if is_new && !is_known_free(local, grain, &attachment) {
         is_free(local, &attachment).await?;

@@ -10,7 +10,6 @@ use scrap_decide::state::rules::awaited_backup;
 use scrap_host::image::registry::{Logins, Registry};
 use scrap_host::image::store::{Image, ImageError, Reader, Source};
 use scrap_schema::api::{ImageView, NewerImagesView, PullBody};
-use scrap_schema::id::NodeId;
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::spec::app::{App, Service};
 use scrap_schema::unit::Bytes;
@@ -47,11 +46,7 @@ struct OtherNodes<'a>(&'a LocalNode);
 impl Source for OtherNodes<'_> {
     async fn open(&self, digest: &Digest, _is_manifest: bool) -> Result<Reader, ImageError> {
         let Self(local) = self;
-        let others: Vec<NodeId> = local.consensus.read(|cluster| {
-            let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
-            online.map(|node| node.id).filter(|node| *node != local.me).collect()
-        });
-        for node in others {
+        for node in local.other_online_nodes() {
             if let Ok(wire) = local.peers.blob(node, digest).await {
                 return Ok(Box::pin(StreamReader::new(wire.map_err(io::Error::other))));
             }

@@ -28,9 +28,7 @@ pub(crate) async fn stage(
     let _lock = apps.lock(grain).await;
     let wanted = read_wanted(local, grain)?;
     // A start can replace an older epoch that still runs.
-    let is_alive =
-        local.agent.with(|state| state.facts.runs.get(&grain).is_some_and(|it| it.alive));
-    if !is_alive {
+    if !local.agent.with(|state| state.is_alive(grain)) {
         release_outdated(local, grain, Some(&wanted), false).await?;
     }
     let plan = plan(local, desired, &wanted, devices).await?;

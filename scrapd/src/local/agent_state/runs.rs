@@ -28,6 +28,16 @@ pub(crate) struct LogStart {
 }
 
 impl AgentState {
+    /// Returns whether a grain may have processes on this node.
+    pub(crate) fn is_alive(&self, grain: GrainId) -> bool {
+        self.facts.runs.get(&grain).is_some_and(|run| run.alive)
+    }
+
+    /// Returns all such grains.
+    pub(crate) fn alive_grains(&self) -> impl Iterator<Item = GrainId> {
+        self.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain)
+    }
+
     /// Records where the output of a start begins in the log, before each attempt. Further attempts for the same
     /// operation and automatic restarts belong to the start that was requested last.
     pub(crate) fn record_log_start(
@@ -259,10 +269,8 @@ impl AgentState {
         let mut listed: BTreeSet<GrainId> =
             instances.iter().map(|instance| instance.grain).collect();
         listed.extend(self.unclear.keys());
-        let alive = self.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain);
-        let ended: Vec<GrainId> = alive
-            .filter(|grain| !listed.contains(grain) && !self.has_changed_since(*grain, as_of))
-            .collect();
+        let mut ended: Vec<GrainId> = self.alive_grains().collect();
+        ended.retain(|grain| !listed.contains(grain) && !self.has_changed_since(*grain, as_of));
         for grain in ended {
             if let Some(run) = self.facts.runs.get_mut(&grain) {
                 run.alive = false;
