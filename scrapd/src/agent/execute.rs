@@ -76,7 +76,7 @@ pub async fn snapshots(
     // The duration of several snapshots does not show how long each of them took.
     if let [(grain, _)] = names.as_slice() {
         let took = clock::boot_time().since(probed);
-        local.agent.with(|state| state.durations.record_snapshot(*grain, took));
+        local.agent.with(|state| state.durations.of_mut(*grain).snapshot = Some(took));
     }
     let mut results = Vec::with_capacity(requests.len());
     for (request, (grain, taken)) in requests.into_iter().zip(taken) {

@@ -120,11 +120,7 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
             debug!(error = chain(error.as_ref()), "cannot measure this node")
         }
     }
-    local.agent.with(|state| {
-        for update in updates {
-            state.apply_update(update);
-        }
-    });
+    local.agent.with(|state| updates.into_iter().for_each(|update| state.apply_update(update)));
     host_alerts::report_pool(&local, &pool).await;
     allocator::release_free_memory();
 }

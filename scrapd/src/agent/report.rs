@@ -19,7 +19,6 @@ use scrap_schema::unit::Bytes;
 
 use crate::local::LocalNode;
 use crate::local::agent_state::AgentState;
-use crate::local::agent_state::prepared_copies::PreparedCopies;
 
 /// Problem of a grain whose owner has lost the dataset. The owner never creates a new dataset for a grain that had one.
 const GONE: &str =
@@ -48,7 +47,7 @@ fn all_reports(
     // Also the grains whose data is missing or not created yet.
     let owned = cluster.grains.values().filter(|grain| grain.owner == Some(me));
     let owned = owned.map(|grain| &grain.id);
-    let expected = state.prepared_copies.iter().flat_map(PreparedCopies::expected);
+    let expected = state.prepared_copies.iter().flat_map(|copies| &copies.expected);
     let grains: BTreeSet<GrainId> =
         data.chain(alive).chain(owned).chain(expected).copied().collect();
     grains.into_iter().map(|grain| (grain, grain_report(me, cluster, state, grain))).collect()

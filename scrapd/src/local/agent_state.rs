@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use scrap_decide::facts::freshness::Confirmed;
 use scrap_decide::leader::lease::LeaseHolder;
-use scrap_decide::node::{ActionLock, CleanSince, DataFacts, Dirty, HostFacts, OrphanFacts};
+use scrap_decide::node::{ActionLock, CleanSince, DataFacts, Dirty, HostFacts};
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::os::machine::Meter;
@@ -194,7 +194,14 @@ impl AgentState {
     pub fn apply_update(&mut self, update: Update) {
         match update {
             Update::Data(grain, data) => self.update_data(grain, data),
-            Update::Orphan(grain, epoch, orphan) => self.update_orphan((grain, epoch), orphan),
+            Update::Orphan(grain, epoch, Some(orphan)) => {
+                self.facts.discarded.remove(&(grain, epoch));
+                self.facts.orphans.insert((grain, epoch), orphan);
+            }
+            Update::Orphan(grain, epoch, None) => {
+                self.facts.orphans.remove(&(grain, epoch));
+                self.facts.discarded.insert((grain, epoch));
+            }
             // The orphan can have been discarded while it was measured.
             Update::Measured(grain, epoch, orphan) => {
                 if !self.facts.discarded.contains(&(grain, epoch)) {
@@ -207,22 +214,10 @@ impl AgentState {
             Update::Ticket(grain, guid, ticket) => self.record_ticket(grain, guid, ticket),
             Update::Instances(listing, as_of) => self.record_listing(&listing, as_of),
             Update::Started(grain, epoch, armed) => self.record_start(grain, epoch, armed),
-            Update::Armed(grain) => {
-                if let Some(run) = self.facts.runs.get_mut(&grain) {
-                    run.armed = true;
-                }
-            }
-            Update::Disarmed(grain) => {
-                if let Some(run) = self.facts.runs.get_mut(&grain) {
-                    run.armed = false;
-                }
-            }
+            Update::Armed(grain) => self.change_run(grain, |run| run.armed = true),
+            Update::Disarmed(grain) => self.change_run(grain, |run| run.armed = false),
             Update::Limits(grain, limits) => self.record_limits(grain, limits),
-            Update::Stopping(grain, at) => {
-                if let Some(run) = self.facts.runs.get_mut(&grain) {
-                    run.stopping = Some(at);
-                }
-            }
+            Update::Stopping(grain, at) => self.change_run(grain, |run| run.stopping = Some(at)),
             Update::Stopped(grain, why, outcome) => self.record_stop(grain, why, outcome),
             Update::Paused(grain, pause) => self.record_pause(grain, pause),
             Update::Resumed(grain) => self.record_resume(grain),
@@ -230,14 +225,12 @@ impl AgentState {
             Update::ServiceRestarted(grain, service, _) => {
                 self.record_service_restart(grain, service);
             }
-            Update::Template(template, sealed) => match sealed {
-                Some(guid) => {
-                    self.facts.templates.insert(template, guid);
-                }
-                None => {
-                    self.facts.templates.remove(&template);
-                }
-            },
+            Update::Template(template, Some(guid)) => {
+                self.facts.templates.insert(template, guid);
+            }
+            Update::Template(template, None) => {
+                self.facts.templates.remove(&template);
+            }
             Update::Network(problems, drops) => {
                 (self.network, self.egress_drops) = (problems, drops)
             }
@@ -248,7 +241,7 @@ impl AgentState {
             Update::StorageFailed(true) => self.storage_failed(clock::boot_time()),
             Update::Copy(grain, node, snapshots) => self.record_copy(grain, node, snapshots),
             Update::Sent(grain, node, guid, bytes, ms) => {
-                self.record_sent_snapshot(grain, node, guid, bytes, ms)
+                self.record_sent(grain, node, guid, bytes, ms)
             }
             Update::Extended(deadline, silent) => self.record_extension(deadline, silent),
             Update::Answered(answer, now) => {
@@ -270,19 +263,6 @@ impl AgentState {
         }
         let copy = self.facts.copies.entry((grain, node)).or_default();
         copy.record_answer(snapshots, clock::boot_time());
-    }
-
-    fn update_orphan(&mut self, key: (GrainId, Epoch), orphan: Option<OrphanFacts>) {
-        match orphan {
-            Some(orphan) => {
-                self.facts.discarded.remove(&key);
-                self.facts.orphans.insert(key, orphan);
-            }
-            None => {
-                self.facts.orphans.remove(&key);
-                self.facts.discarded.insert(key);
-            }
-        }
     }
 
     /// Records the ticket of a snapshot, and forgets those of pruned ones.
@@ -371,14 +351,7 @@ impl AgentState {
         self.facts.data.insert(grain, facts);
     }
 
-    fn record_sent_snapshot(
-        &mut self,
-        grain: GrainId,
-        node: NodeId,
-        guid: Guid,
-        bytes: u64,
-        ms: u64,
-    ) {
+    fn record_sent(&mut self, grain: GrainId, node: NodeId, guid: Guid, bytes: u64, ms: u64) {
         let copy = self.facts.copies.entry((grain, node)).or_default();
         copy.record_stream(guid, clock::boot_time());
         if let Some(data) = self.facts.data.get(&grain) {
@@ -392,7 +365,7 @@ impl AgentState {
         if bytes >= SMALL_STREAM {
             stream.rate = Bytes(bytes.saturating_mul(1000) / ms.max(1));
         } else {
-            self.durations.record_increment(grain, Span::from_ms(ms));
+            self.durations.of_mut(grain).increment = Some(Span::from_ms(ms));
         }
     }
 

@@ -238,7 +238,7 @@ pub(super) async fn stop(
     tracing::info!(grain = local.grain_name(grain), why = why.to_string(), "grain stopped");
     // Without a running program, this does not show how long a stop takes.
     if is_up {
-        local.agent.with(|state| state.durations.record_stop(grain, took));
+        local.agent.with(|state| state.durations.of_mut(grain).stop = Some(took));
     }
     Ok(vec![Update::Stopped(grain, why, outcome)])
 }

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use scrap_schema::id::GrainId;
 use scrap_schema::node::MigrationFacts;
 use scrap_schema::time::BootTime;
-use scrap_schema::unit::Span;
 
 /// Streams below this size show the time that every stream takes. Longer ones show the transfer rate.
 pub(crate) const SMALL_STREAM: u64 = 1 << 20;
@@ -25,6 +24,11 @@ impl Durations {
         self.measured.get(&grain).copied().unwrap_or_default()
     }
 
+    /// Returns the durations of a grain, to record a measurement.
+    pub(crate) fn of_mut(&mut self, grain: GrainId) -> &mut MigrationFacts {
+        self.measured.entry(grain).or_default()
+    }
+
     /// Records that a start begins.
     pub(crate) fn begin_start(&mut self, grain: GrainId, now: BootTime) {
         self.starting.insert(grain, now);
@@ -33,23 +37,8 @@ impl Durations {
     /// Records that a grain answers for the first time since its start. Ignores grains that an earlier daemon started.
     pub(crate) fn end_start(&mut self, grain: GrainId, now: BootTime) {
         if let Some(began) = self.starting.remove(&grain) {
-            self.measured.entry(grain).or_default().start = Some(now.since(began));
+            self.of_mut(grain).start = Some(now.since(began));
         }
-    }
-
-    /// Records a completed stop.
-    pub(crate) fn record_stop(&mut self, grain: GrainId, took: Span) {
-        self.measured.entry(grain).or_default().stop = Some(took);
-    }
-
-    /// Records a snapshot.
-    pub(crate) fn record_snapshot(&mut self, grain: GrainId, took: Span) {
-        self.measured.entry(grain).or_default().snapshot = Some(took);
-    }
-
-    /// Records a small increment that a copy has stored.
-    pub(crate) fn record_increment(&mut self, grain: GrainId, took: Span) {
-        self.measured.entry(grain).or_default().increment = Some(took);
     }
 
     /// Forgets the grains for which `is_known` returns false.
@@ -61,6 +50,8 @@ impl Durations {
 
 #[cfg(test)]
 mod tests {
+    use scrap_schema::unit::Span;
+
     use super::*;
 
     #[test]

@@ -17,7 +17,7 @@ impl ExpectedCopy {
         let is_first = agent.with(|state| {
             let has_data = state.facts.data.contains_key(&grain);
             let copies = state.prepared_copies.as_mut().filter(|_| !has_data);
-            copies.is_some_and(|copies| copies.expect(grain))
+            copies.is_some_and(|copies| copies.expected.insert(grain))
         });
         if !is_first {
             return None;
@@ -31,7 +31,7 @@ impl Drop for ExpectedCopy {
     fn drop(&mut self) {
         self.agent.with(|state| {
             if let Some(copies) = &mut state.prepared_copies {
-                copies.end_expected(self.grain);
+                copies.expected.remove(&self.grain);
             }
         });
     }

@@ -43,23 +43,10 @@ impl AgentState {
     /// Records a failure and the time of the next attempt.
     pub fn record_failure(&mut self, lock: ActionLock, why: String, now: BootTime) {
         let attempts = self.facts.failed.get(&lock).map_or(0, |failure| failure.attempts);
-        let pause = match lock {
-            // Without an extension of their deadlines, grains are killed. So the pause between these attempts does not
-            // grow.
-            ActionLock::Lease => RETRY_FIRST.ms(),
-            ActionLock::Copy(..)
-            | ActionLock::Run(_)
-            | ActionLock::Limits(_)
-            | ActionLock::Dataset(_)
-            | ActionLock::Snapshots(_)
-            | ActionLock::Metadata(_)
-            | ActionLock::Report(_)
-            | ActionLock::Service(_)
-            | ActionLock::Images(_)
-            | ActionLock::Template(_) => {
-                RETRY_FIRST.ms().saturating_mul(1 << attempts.min(10)).min(RETRY_MAX.ms())
-            }
-        };
+        // Without an extension of their deadlines, grains are killed. So the pause between these attempts does not
+        // grow.
+        let doublings = if lock == ActionLock::Lease { 0 } else { attempts.min(10) };
+        let pause = RETRY_FIRST.ms().saturating_mul(1 << doublings).min(RETRY_MAX.ms());
         let failure = ActionFailure {
             attempts: attempts.saturating_add(1),
             retry_at: now + Span::from_ms(pause),
@@ -80,11 +67,7 @@ impl AgentState {
                 }
             }
             // Some of the limits may have changed.
-            ActionLock::Limits(grain) => {
-                if let Some(run) = self.facts.runs.get_mut(&grain) {
-                    run.limits = None;
-                }
-            }
+            ActionLock::Limits(grain) => self.change_run(grain, |run| run.limits = None),
             ActionLock::Snapshots(_)
             | ActionLock::Metadata(_)
             | ActionLock::Report(_)

@@ -99,11 +99,7 @@ impl Handle {
 
     /// Applies updates to the facts, and wakes the loop.
     pub fn update(&self, updates: Vec<Update>) {
-        self.with(|state| {
-            for update in updates {
-                state.apply_update(update);
-            }
-        });
+        self.with(|state| updates.into_iter().for_each(|update| state.apply_update(update)));
         self.wake();
     }
 

@@ -24,7 +24,7 @@ pub(crate) struct PreparedCopies {
     /// The time of the next attempt for copies that cannot be prepared.
     postponed: BTreeMap<GrainId, BootTime>,
     /// Grains whose first copy is being received.
-    expected: BTreeSet<GrainId>,
+    pub(crate) expected: BTreeSet<GrainId>,
 }
 
 /// The next change of a copy.
@@ -38,21 +38,6 @@ pub(crate) struct Preparation {
 }
 
 impl PreparedCopies {
-    /// Records that the first copy of a grain is being received. Returns whether this was not known.
-    pub(crate) fn expect(&mut self, grain: GrainId) -> bool {
-        self.expected.insert(grain)
-    }
-
-    /// Records the end of such a stream.
-    pub(crate) fn end_expected(&mut self, grain: GrainId) {
-        self.expected.remove(&grain);
-    }
-
-    /// Returns the grains whose first copy is being received.
-    pub(crate) fn expected(&self) -> &BTreeSet<GrainId> {
-        &self.expected
-    }
-
     /// Returns whether a promotion should wait, because the copy of a grain will soon be prepared.
     pub(crate) fn is_pending(&self, facts: &HostFacts, grain: GrainId) -> bool {
         let is_known = self.ready.contains_key(&grain) || self.postponed.contains_key(&grain);

@@ -38,6 +38,13 @@ impl AgentState {
         self.facts.runs.iter().filter(|(_, run)| run.alive).map(|(grain, _)| *grain)
     }
 
+    /// Changes the facts about the run of a grain, if there are any.
+    pub(super) fn change_run(&mut self, grain: GrainId, change: impl FnOnce(&mut RunFacts)) {
+        if let Some(run) = self.facts.runs.get_mut(&grain) {
+            change(run);
+        }
+    }
+
     /// Records where the output of a start begins in the log, before each attempt. Further attempts for the same
     /// operation and automatic restarts belong to the start that was requested last.
     pub(crate) fn record_log_start(
@@ -110,9 +117,7 @@ impl AgentState {
     /// Records the limits of a running grain. An earlier failure to set them does not matter any more.
     pub(super) fn record_limits(&mut self, grain: GrainId, limits: Option<Limits>) {
         self.facts.failed.remove(&ActionLock::Limits(grain));
-        if let Some(run) = self.facts.runs.get_mut(&grain) {
-            run.limits = limits;
-        }
+        self.change_run(grain, |run| run.limits = limits);
         let memory = limits.map(|limits| limits.memory).filter(|memory| memory.0 > 0);
         if let (Some(memory), Some(measured)) = (memory, self.measured.get_mut(&grain)) {
             // The last measurement may be from before the change.
