@@ -111,7 +111,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
     let mut measured_at = BootTime::default();
     let mut listing = None::<tokio::task::JoinHandle<()>>;
     let mut measurement = None::<tokio::task::JoinHandle<()>>;
-    let mut sent_deadline = guard::GuardDeadline::default();
+    let mut sent_deadline = None;
     start_loops(&local, scrub_every, &tasks, &shutdown);
     while !shutdown.is_cancelled() {
         let now = clock::now();
@@ -215,7 +215,7 @@ async fn wait_for_next_round(
 /// Passes each renewal of the lease on to the running grains, and executes no other actions, until `shutdown` is
 /// cancelled. For a daemon that ends.
 pub async fn renew_deadlines_only(local: Arc<LocalNode>, shutdown: CancellationToken) {
-    let mut sent_deadline = guard::GuardDeadline::default();
+    let mut sent_deadline = None;
     while !shutdown.is_cancelled() {
         let extends = |action: &HostAction| matches!(action, HostAction::ExtendDeadlines { .. });
         let actions = plan(&local, clock::now(), extends);

@@ -138,8 +138,8 @@ fn describe_problem(local: &LocalNode, update: &Update) -> Option<(String, Strin
 
 /// Takes snapshots of several grains together. Backends that support it take them at the same moment, in one operation.
 pub(super) async fn take_snapshots(local: Arc<LocalNode>, requests: Vec<execute::SnapshotRequest>) {
-    for (request, result) in execute::snapshots(&local, requests).await {
-        let action = HostAction::Snapshot { grain: request.grain, name: request.name };
+    for ((grain, name), result) in execute::snapshots(&local, requests).await {
+        let action = HostAction::Snapshot { grain, name };
         let result = with_names(&local, result);
         log_result(&local.with_names(&action.to_string()), &result);
         record_result(&local, action.lock(), true, result);

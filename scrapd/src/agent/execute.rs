@@ -36,14 +36,8 @@ use crate::local::{Host, LocalNode};
 
 pub(crate) use run::stop_and_verify;
 
-/// A request to take a snapshot of the head of a grain.
-#[derive(Debug, Clone)]
-pub struct SnapshotRequest {
-    /// The grain.
-    pub grain: GrainId,
-    /// The name of the snapshot.
-    pub name: SnapshotName,
-}
+/// A request to take a snapshot with this name of the head of a grain.
+pub type SnapshotRequest = (GrainId, SnapshotName);
 
 /// Separates the snapshots from the other actions.
 #[must_use]
@@ -53,7 +47,7 @@ pub fn split_snapshots(actions: Vec<HostAction>) -> (Vec<SnapshotRequest>, Vec<H
     for action in actions {
         // The other actions run individually.
         if let HostAction::Snapshot { grain, name } = action {
-            requests.push(SnapshotRequest { grain, name });
+            requests.push((grain, name));
         } else {
             others.push(action);
         }
@@ -68,22 +62,21 @@ pub async fn snapshots(
 ) -> Vec<(SnapshotRequest, ActionResult)> {
     let host = &*local.host;
     let probed = clock::boot_time();
-    let names: Vec<_> =
-        requests.iter().map(|request| (request.grain, request.name.clone())).collect();
-    let tickets = gates::begin_snapshots(local, requests.iter().map(|it| it.grain)).await;
+    let tickets = gates::begin_snapshots(local, requests.iter().map(|(grain, _)| *grain)).await;
     let now = clock::wall();
-    let taken = host.datasets.snapshot_all(&names, now).await;
+    let taken = host.datasets.snapshot_all(&requests, now).await;
     // The duration of several snapshots does not show how long each of them took.
-    if let [(grain, _)] = names.as_slice() {
+    if let [(grain, _)] = requests.as_slice() {
         let took = clock::boot_time().since(probed);
         local.agent.with(|state| state.durations.of_mut(*grain).snapshot = Some(took));
     }
     let mut results = Vec::with_capacity(requests.len());
     for (request, (grain, taken)) in requests.into_iter().zip(taken) {
+        let (_, name) = &request;
         // A snapshot that an earlier attempt has left is older than the ticket.
         let new = taken.as_ref().ok().map(|it| &it.snapshot).filter(|it| it.created == now);
         let ticket = new.map(|snapshot| snapshot.guid).zip(tickets.get(&grain).copied());
-        if let Some((_, ticket)) = ticket.filter(|_| request.name.purpose != Purpose::Round) {
+        if let Some((_, ticket)) = ticket.filter(|_| name.purpose != Purpose::Round) {
             gates::cover_flush(local, grain, ticket).await;
         }
         let ticket = ticket.map(|(guid, ticket)| Update::Ticket(grain, guid, ticket));
@@ -125,7 +118,7 @@ pub async fn execute(local: &Arc<LocalNode>, action: HostAction) -> ActionResult
         }
         HostAction::LoadBackup { grain, epoch, before } => load(local, grain, epoch, before).await,
         HostAction::Snapshot { grain, name } => {
-            let taken = snapshots(local, vec![SnapshotRequest { grain, name }]).await;
+            let taken = snapshots(local, vec![(grain, name)]).await;
             taken.into_iter().next().map_or_else(|| Ok(Vec::new()), |(_, result)| result)
         }
         HostAction::MeasureWrites { grain } => measure_for_gate(local, grain).await,

@@ -22,13 +22,9 @@ use crate::logging::chain;
 /// Pause after an error of the socket.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The end of the lease that was last sent to the guard.
-#[derive(Default)]
-pub(super) struct GuardDeadline(Option<BootTime>);
-
 /// Sends the end of the lease to the guard if it has changed, and the addresses of the nodes that the guard notifies
 /// after the lease has expired.
-pub(super) fn send_deadline(local: &LocalNode, sent_deadline: &mut GuardDeadline) {
+pub(super) fn send_deadline(local: &LocalNode, sent_deadline: &mut Option<BootTime>) {
     let lease = local.agent.with(|state| state.facts.lease);
     let (until, peers) = local.consensus.read(|cluster| {
         let others = cluster.nodes.values().filter(|node| node.id != local.me);
@@ -36,9 +32,9 @@ pub(super) fn send_deadline(local: &LocalNode, sent_deadline: &mut GuardDeadline
             others.filter_map(|node| node.addresses.peer.parse().ok()).collect();
         (lease.deadline(cluster.timing()), peers)
     });
-    if let Some(until) = until.filter(|until| sent_deadline.0 != Some(*until)) {
+    if let Some(until) = until.filter(|until| *sent_deadline != Some(*until)) {
         local.host.guard.extend_lease(until, &peers);
-        sent_deadline.0 = Some(until);
+        *sent_deadline = Some(until);
     }
 }
 
