@@ -45,16 +45,12 @@ pub(super) fn start_watchers(
 ) {
     let new: Vec<(GrainId, Epoch, u64)> = local.agent.with(|state| {
         let mut new = Vec::new();
-        for (grain, run) in
-            state.facts.runs.iter().filter(|(_, run)| run.alive && run.pause.is_none())
-        {
+        let runs = state.facts.runs.iter();
+        for (grain, run) in runs.filter(|(_, run)| run.alive && run.pause.is_none()) {
             let start = state.starts.get(grain).copied().unwrap_or(0);
-            if state.watched.get(grain) != Some(&(run.epoch, start)) {
+            if state.watched.insert(*grain, (run.epoch, start)) != Some((run.epoch, start)) {
                 new.push((*grain, run.epoch, start));
             }
-        }
-        for (grain, epoch, start) in &new {
-            state.watched.insert(*grain, (*epoch, *start));
         }
         new
     });
@@ -153,7 +149,8 @@ struct Watcher {
     first_answer: FirstAnswer,
     /// Next pause while the grain is starting.
     startup_pause: Duration,
-    services: ServiceStatus,
+    /// What the grain's own init has last reported while the checks fail, and when. It can contain the cause.
+    services: Option<(String, Instant)>,
     /// End of the last restart of a service that the prober takes into account.
     service_restarted: Option<BootTime>,
     /// Since when checks fail while packages are being installed.
@@ -168,7 +165,7 @@ impl Watcher {
             prober: Prober::new(grain),
             first_answer: FirstAnswer::default(),
             startup_pause: STARTUP_INTERVAL,
-            services: ServiceStatus::default(),
+            services: None,
             service_restarted: None,
             installing_since: None,
         }
@@ -209,7 +206,7 @@ impl Watcher {
         let (grace, now) = (target.grace(), clock::boot_time());
         let (result, counts) = match result {
             Ok(()) => {
-                (self.services, self.installing_since) = (ServiceStatus::default(), None);
+                (self.services, self.installing_since) = (None, None);
                 (Ok(()), true)
             }
             // Its error contains the state of the services already.
@@ -217,9 +214,9 @@ impl Watcher {
                 let counts = self.prober.has_failed_service || run.should_answer(grace, now);
                 (Err(failure), counts && !target.is_in_maintenance)
             }
-            Err(failure) if run.should_answer(grace, now) => {
-                let failure = self.services.append_to_error(local, self.grain, failure).await;
-                let (failure, is_postponed) = self.wait_for_packages(local, failure).await;
+            Err(mut failure) if run.should_answer(grace, now) => {
+                self.append_services(local, &mut failure.why).await;
+                let is_postponed = self.wait_for_packages(local, &mut failure.why).await;
                 (Err(failure), !is_postponed && !target.is_in_maintenance)
             }
             Err(failure) => (Err(failure), false),
@@ -251,15 +248,8 @@ impl Watcher {
     ) {
         let health = target.health.as_ref().filter(|_| !target.is_app || run.ready.is_some());
         let Some(health) = health else { return tokio::time::sleep(pause).await };
-        outages::measure_during(
-            local,
-            self.grain,
-            pause,
-            &mut self.prober,
-            &target.addresses,
-            health,
-        )
-        .await;
+        let Self { grain, prober, .. } = self;
+        outages::measure_during(local, *grain, pause, prober, &target.addresses, health).await;
     }
 
     /// Returns the next pause while the grain is starting.
@@ -271,55 +261,32 @@ impl Watcher {
 
     /// Returns whether a failure does not count because packages are being installed in the grain. An upgrade stops
     /// services for a while, and a restart of the container would interrupt it. Adds this to the error.
-    async fn wait_for_packages(
-        &mut self,
-        local: &LocalNode,
-        mut failure: CheckFailure,
-    ) -> (CheckFailure, bool) {
+    async fn wait_for_packages(&mut self, local: &LocalNode, why: &mut String) -> bool {
         let query =
             tokio::time::timeout(INSIDE_WITHIN, local.host.runtime.is_installing(self.grain));
         if !matches!(query.await, Ok(Ok(true))) {
             self.installing_since = None;
-            return (failure, false);
+            return false;
         }
         let since = self.installing_since.get_or_insert_with(Instant::now);
         let is_postponed = since.elapsed() < INSTALLING_MAX;
         if is_postponed {
-            failure.why.push_str("; nothing is restarted while packages are being installed");
+            why.push_str("; nothing is restarted while packages are being installed");
         }
-        (failure, is_postponed)
+        is_postponed
     }
-}
 
-/// The state of the services that the grain's own init reports while its checks fail. It can contain the cause.
-#[derive(Default)]
-struct ServiceStatus {
-    /// The last report, and the time of the query.
-    last_services: Option<(String, Instant)>,
-}
-
-impl ServiceStatus {
-    /// Adds the state of the services to an error.
-    async fn append_to_error(
-        &mut self,
-        local: &LocalNode,
-        grain: GrainId,
-        mut failure: CheckFailure,
-    ) -> CheckFailure {
-        if self
-            .last_services
-            .as_ref()
-            .is_none_or(|(_, requested_at)| requested_at.elapsed() >= INSIDE_EVERY)
-        {
-            let response = tokio::time::timeout(INSIDE_WITHIN, local.host.runtime.services(grain));
-            // Without an answer, the error stays as it is.
-            let services = response.await.ok().and_then(Result::ok).unwrap_or_default();
-            self.last_services = Some((describe_unhealthy(&services), Instant::now()));
+    /// Adds the state of the services to an error. Without an answer, the error stays as it is.
+    async fn append_services(&mut self, local: &LocalNode, why: &mut String) {
+        if self.services.as_ref().is_none_or(|(_, at)| at.elapsed() >= INSIDE_EVERY) {
+            let query =
+                tokio::time::timeout(INSIDE_WITHIN, local.host.runtime.services(self.grain));
+            let services = query.await.ok().and_then(Result::ok).unwrap_or_default();
+            self.services = Some((describe_unhealthy(&services), Instant::now()));
         }
-        if let Some((reported, _)) = &self.last_services {
-            failure.why.push_str(reported);
+        if let Some((reported, _)) = &self.services {
+            why.push_str(reported);
         }
-        failure
     }
 }
 

@@ -184,7 +184,10 @@ impl Prober {
             let connected = runtime.connect(self.grain, port, vec![address]).await;
             return connected.map_err(|error| chain(&error.cause));
         }
-        require_own_listener(runtime, self.grain, port, address).await?;
+        // A connection to a loopback address must reach a program of the grain. All other addresses belong to it.
+        if address.is_loopback() {
+            check_listener(runtime, self.grain, port, Some(address)).await?;
+        }
         let limit = if is_further { FURTHER_CONNECTION } else { Duration::MAX };
         let connected = tokio::time::timeout(limit, TcpStream::connect((address, port))).await;
         connected.map_err(io::Error::from).flatten().map_err(|error| error.to_string())
@@ -212,20 +215,6 @@ fn add_address(probe: Probe<'_>, why: String, address: IpAddr) -> String {
         Probe::Tcp(_) | Probe::Http(_) | Probe::Exec(_) | Probe::Listen(_) | Probe::Service(_) => {
             why
         }
-    }
-}
-
-/// Checks that a connection to a loopback address reaches a program of the grain. All other addresses belong to the
-/// grain.
-async fn require_own_listener(
-    runtime: &AnyRuntime,
-    grain: GrainId,
-    port: u16,
-    address: IpAddr,
-) -> Result<(), String> {
-    match address.is_loopback() {
-        true => check_listener(runtime, grain, port, Some(address)).await,
-        false => Ok(()),
     }
 }
 
