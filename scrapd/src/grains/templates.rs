@@ -25,6 +25,7 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use super::transfer::{self, IDLE};
 use crate::config::RuntimeBackend;
+use crate::consensus::ProposeError;
 use crate::local::agent_state::update::{ActionResult, Update};
 use crate::local::{LocalNode, facts};
 use crate::logging::{BoxError, chain};
@@ -165,8 +166,7 @@ pub async fn import(
             .arch
             .as_deref()
             .map_or_else(facts::architecture, |it| architecture_name(it).to_owned());
-        let stored = store_archive(&local, template, archive, (own_os, arch)).await;
-        let sealed = seal(&local, template, stored).await;
+        let sealed = store_archive(&local, template, archive, (own_os, arch)).await;
         add_or_remove(&local, template, import, sealed).await.map(|()| template)
     });
     work.await.unwrap_or_else(|error| Err(ImportError::Failed { source: error.into() }))
@@ -182,32 +182,24 @@ pub(crate) async fn seal_and_add(
 ) -> Result<(), ImportError> {
     let (datasets, id) = (&local.host.datasets, DatasetId::Template(template));
     let sealed = async {
-        let (guid, ()) = seal(local, template, written).await?;
+        written?;
+        let guid = datasets.seal_template(template, clock::wall()).await?.guid;
         // Backups do not state the operating system. Templates of earlier versions are for Linux.
         let tree = datasets.view(id, Some(guid)).await?.join(SYSTEM);
         let found = tokio::task::spawn_blocking(move || image::detect(&tree)).await;
         datasets.unmount_views(id).await?;
         let os = found.ok().and_then(|found| found.os).unwrap_or_else(|| LINUX.to_owned());
-        Ok((guid, Target { os, arch: import.arch.clone().unwrap_or_else(facts::architecture) }))
+        Ok(Sealed { guid, os, arch: import.arch.clone().unwrap_or_else(facts::architecture) })
     };
     let sealed = sealed.await;
     add_or_remove(local, template, import, sealed).await
 }
 
-/// The platform on which a template runs.
-struct Target {
+/// The snapshot of a sealed template, and the platform on which it runs.
+struct Sealed {
+    guid: Guid,
     os: String,
     arch: String,
-}
-
-/// Seals a template if its files were written.
-async fn seal<T>(
-    local: &LocalNode,
-    template: TemplateId,
-    written: Result<T, ImportError>,
-) -> Result<(Guid, T), ImportError> {
-    let written = written?;
-    Ok((local.host.datasets.seal_template(template, clock::wall()).await?.guid, written))
 }
 
 /// Adds a sealed template to the cluster. Removes it if that or an earlier step has failed.
@@ -215,11 +207,11 @@ async fn add_or_remove(
     local: &LocalNode,
     template: TemplateId,
     import: Import,
-    sealed: Result<(Guid, Target), ImportError>,
+    sealed: Result<Sealed, ImportError>,
 ) -> Result<(), ImportError> {
     let datasets = &local.host.datasets;
     let reported = match sealed {
-        Ok((guid, target)) => report_template(local, template, import, guid, target).await,
+        Ok(sealed) => report_template(local, template, import, sealed).await,
         Err(error) => Err(RegisterError::Surely(error)),
     };
     match reported {
@@ -242,26 +234,26 @@ enum RegisterError {
     Perhaps(ImportError),
 }
 
-/// Writes the files of a template. Returns its platform, which is `os` and `arch` unless the files show another one.
+/// Writes the files of a template, and seals it. Its platform is `os` and `arch` unless the files show another one.
 async fn store_archive(
     local: &LocalNode,
     template: TemplateId,
     archive: BodyDataStream,
     (os, arch): (&str, String),
-) -> Result<Target, ImportError> {
+) -> Result<Sealed, ImportError> {
     let folder = local.host.datasets.begin_template(template).await?;
     let found = unpack(folder.clone(), archive, arch.clone()).await?;
-    let target =
-        Target { os: found.os.unwrap_or_else(|| os.to_owned()), arch: found.arch.unwrap_or(arch) };
+    let (os, arch) = (found.os.unwrap_or_else(|| os.to_owned()), found.arch.unwrap_or(arch));
     // Only containers map ids. Without this record, each clone collects the attributes itself.
-    if target.os == LINUX {
+    if os == LINUX {
         let noted = local.host.runtime.record_attributes(&folder, IDS_DEFAULT).await;
         noted.map_err(|cause| match cause {
             cause @ RuntimeCause::NotReady { .. } => ImportError::Archive { why: chain(&cause) },
             cause => ImportError::Failed { source: cause.into() },
         })?;
     }
-    Ok(target)
+    let guid = local.host.datasets.seal_template(template, clock::wall()).await?.guid;
+    Ok(Sealed { guid, os, arch })
 }
 
 /// Unpacks an archive on a blocking thread.
@@ -289,39 +281,27 @@ async fn report_template(
     local: &LocalNode,
     template: TemplateId,
     import: Import,
-    guid: Guid,
-    Target { os, arch }: Target,
+    Sealed { guid, os, arch }: Sealed,
 ) -> Result<(), RegisterError> {
     let dataset = local.host.datasets.get(DatasetId::Template(template)).await;
     let dataset = dataset.map_err(|error| RegisterError::Surely(error.into()))?;
-    let command = Command::AddTemplate {
-        template,
-        name: import.name,
-        guid,
-        size: dataset.map(|dataset| dataset.used).unwrap_or_default(),
-        arch,
-        os,
-        description: import.description,
-        node: local.me,
-    };
-    let proposal = Proposal { by: Some(import.by), ..Proposal::own(clock::wall(), command) };
+    let Import { name, description, by, .. } = import;
+    let (size, node) = (dataset.map(|dataset| dataset.used).unwrap_or_default(), local.me);
+    let command = Command::AddTemplate { template, name, guid, size, arch, os, description, node };
+    let proposal = Proposal { by: Some(by), ..Proposal::own(clock::wall(), command) };
     // The agent must have a record of the template before the cluster has one. Otherwise it would immediately report
     // the template as missing here.
     local.agent.with(|state| state.apply_update(Update::Template(template, Some(guid))));
-    match local.consensus.propose(proposal).await {
-        Ok(committed) => match committed.outcome {
-            Ok(_) => {
-                // Then the next request to this node finds the template.
-                local.wait_applied(committed.index).await;
-                Ok(())
-            }
-            Err(refusal) => {
-                local.agent.with(|state| state.apply_update(Update::Template(template, None)));
-                Err(RegisterError::Surely(refusal.into()))
-            }
-        },
-        Err(error) => Err(RegisterError::Perhaps(ImportError::Failed { source: error.into() })),
+    let unknown = |error: ProposeError| ImportError::Failed { source: error.into() };
+    let committed =
+        local.consensus.propose(proposal).await.map_err(unknown).map_err(RegisterError::Perhaps)?;
+    if let Err(refusal) = committed.outcome {
+        local.agent.with(|state| state.apply_update(Update::Template(template, None)));
+        return Err(RegisterError::Surely(refusal.into()));
     }
+    // Then the next request to this node finds the template.
+    local.wait_applied(committed.index).await;
+    Ok(())
 }
 
 /// Fetches a template from a node that has it. Limits the transfer rate while no grain of this node needs the template.
