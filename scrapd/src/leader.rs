@@ -28,14 +28,14 @@ use scrap_host::os::fence::FenceDirs;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;
 use scrap_schema::node::{Renewal, RenewalAnswer};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::consensus::{COMMON_ROUND, Consensus, MembersError, NotLeader, ProposeError};
 use crate::peer::certificates::CertificateManager;
-use power::Fencer;
-use state::LeaderMemory;
+use state::{Leader, LeaderMemory};
 
 pub use state::LeaderState;
 
@@ -67,7 +67,7 @@ pub async fn renew(
     let full = memory
         .change(|leader_memory| leader_memory.observed.record_renewal(&renewal, present, now));
     if has_news {
-        memory.inner.news.notify_one();
+        memory.news.notify_one();
     } else {
         clock::sleep_aligned(COMMON_ROUND).await;
     }
@@ -76,11 +76,8 @@ pub async fn renew(
     let (verdict, confirmed, silence) = consensus.read(|cluster| {
         memory.with(|observed, _| {
             let verdict = lease::renewal_verdict(cluster, observed, node, boot, Some(index));
-            (
-                verdict,
-                confirmations(cluster, observed, node),
-                longest_silence(cluster, observed, now.boot),
-            )
+            let confirmed = confirmations(cluster, observed, node);
+            (verdict, confirmed, longest_silence(cluster, observed, now.boot))
         })
     });
     let verdict = verdict.ok_or(NotLeader { leader: None })?;
@@ -116,6 +113,8 @@ pub async fn run(
     last_contact: impl Fn() -> Option<LeaderContact>,
     shutdown: CancellationToken,
 ) {
+    let leader = Leader { consensus, memory, me, fence_dirs: fence_dirs.into() };
+    let Leader { consensus, memory, .. } = &leader;
     let mut leadership = consensus.leadership();
     while !shutdown.is_cancelled() {
         if !leadership.borrow_and_update().is_leader {
@@ -152,16 +151,9 @@ pub async fn run(
             *leader_memory = LeaderMemory { observed, waiting: Vec::new() };
         });
         let leading = shutdown.child_token();
-        let keeping = maintain_members(
-            consensus.clone(),
-            memory.clone(),
-            me,
-            certificates.clone(),
-            leading.clone(),
-        );
+        let keeping = maintain_members(leader.clone(), certificates.clone(), leading.clone());
         let members = tokio::spawn(keeping);
-        let fencer = Fencer::new(consensus.clone(), memory.clone(), me, fence_dirs.clone());
-        plan_while_leading(&consensus, &memory, term, fencer, &shutdown).await;
+        plan_while_leading(&leader, term, &shutdown).await;
         leading.cancel();
         if members.await.is_err() {
             warn!("the task that updates the members of the consensus failed");
@@ -171,27 +163,21 @@ pub async fn run(
     }
 }
 
-async fn plan_while_leading(
-    consensus: &Consensus,
-    memory: &LeaderState,
-    term: u64,
-    mut fencer: Fencer,
-    shutdown: &CancellationToken,
-) {
+async fn plan_while_leading(leader: &Leader, term: u64, shutdown: &CancellationToken) {
+    let Leader { consensus, memory, .. } = leader;
+    let mut power_cuts = JoinSet::new();
     let mut leadership = consensus.leadership();
     let mut changes = consensus.changes();
     let mut previous: BTreeMap<String, String> = BTreeMap::new();
     loop {
-        {
-            let present = *leadership.borrow_and_update();
-            if !present.is_leader || present.term != term {
-                return;
-            }
+        let present = *leadership.borrow_and_update();
+        if !present.is_leader || present.term != term {
+            return;
         }
         changes.mark_unchanged();
-        let (plan, fencing_requests, pause) = plan(consensus, memory);
-        fencer.start_fencing(fencing_requests);
-        log_blocked(consensus, memory, &mut previous);
+        let (plan, fencing_requests, pause) = plan(leader);
+        power::start(leader, &mut power_cuts, fencing_requests);
+        log_blocked(leader, &mut previous);
         let plans = !plan.is_empty();
         // Commands that cannot be committed at present are retried only after a longer pause. A leader that is cut off
         // can stay so for hours.
@@ -201,7 +187,7 @@ async fn plan_while_leading(
         tokio::select! {
             () = tokio::time::sleep(pause) => (),
             _ = changes.changed() => (),
-            () = memory.inner.news.notified() => (),
+            () = memory.news.notified() => (),
             _ = leadership.changed() => (),
             () = shutdown.cancelled() => return,
         }
@@ -212,13 +198,10 @@ async fn plan_while_leading(
 }
 
 /// Returns the commands and the power cuts of this round, and the pause until the next one.
-fn plan(
-    consensus: &Consensus,
-    memory: &LeaderState,
-) -> (Vec<Command>, Vec<FencingRequest>, Duration) {
+fn plan(leader: &Leader) -> (Vec<Command>, Vec<FencingRequest>, Duration) {
     let now = clock::now();
-    consensus.read(|cluster| {
-        memory.change(|leader_memory| {
+    leader.consensus.read(|cluster| {
+        leader.memory.change(|leader_memory| {
             leader_memory.observed.refresh(cluster, now);
             let plan = plan_cluster(cluster, &leader_memory.observed, now);
             let pause = clock::until_multiple(Duration::from_millis(leader_pause(&plan).ms()));
@@ -232,13 +215,9 @@ fn plan(
 }
 
 /// Logs each reason to wait once, when it first appears.
-fn log_blocked(
-    consensus: &Consensus,
-    memory: &LeaderState,
-    previous: &mut BTreeMap<String, String>,
-) {
-    let waiting: BTreeMap<String, String> = consensus.read(|cluster| {
-        memory.with(|_, waiting| {
+fn log_blocked(leader: &Leader, previous: &mut BTreeMap<String, String>) {
+    let waiting: BTreeMap<String, String> = leader.consensus.read(|cluster| {
+        leader.memory.with(|_, waiting| {
             let describe =
                 |waiting: &Blocked| (waiting.subject_in_words(cluster), waiting.reason.kind());
             waiting.iter().map(describe).map(|(subject, kind)| (subject, kind.to_owned())).collect()
@@ -306,9 +285,7 @@ fn log_change(
 
 /// Changes the members of the consensus to match those of the cluster, one change at a time.
 async fn maintain_members(
-    consensus: Consensus,
-    memory: LeaderState,
-    me: NodeId,
+    Leader { consensus, memory, me, .. }: Leader,
     certificates: CertificateManager,
     leading: CancellationToken,
 ) {

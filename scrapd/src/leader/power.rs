@@ -1,71 +1,37 @@
 //! Runs the fencing programs that `scrap_decide::leader::power_fencing` requests, and commits their results. They end
 //! when this node stops leading. The next leader starts again, because a power cut can be repeated safely.
 
-use std::sync::Arc;
-
 use scrap_decide::leader::power_fencing::FencingRequest;
 use scrap_host::os::clock;
-use scrap_host::os::fence::{self, FenceDirs, FenceError};
+use scrap_host::os::fence;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::NodeId;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use super::state::LeaderState;
+use super::state::Leader;
 use crate::consensus::Consensus;
 use crate::logging::chain;
 
-/// The fencing programs of this leader. They are killed when this is dropped.
-pub(super) struct Fencer {
-    consensus: Consensus,
-    memory: LeaderState,
-    me: NodeId,
-    fence_dirs: Arc<FenceDirs>,
-    running: JoinSet<()>,
-}
-
-impl Fencer {
-    pub(super) fn new(
-        consensus: Consensus,
-        memory: LeaderState,
-        me: NodeId,
-        fence_dirs: FenceDirs,
-    ) -> Self {
-        let (fence_dirs, running) = (Arc::new(fence_dirs), JoinSet::new());
-        Self { consensus, memory, me, fence_dirs, running }
-    }
-
-    /// Starts the requested power cuts.
-    pub(super) fn start_fencing(&mut self, requests: Vec<FencingRequest>) {
-        while self.running.try_join_next().is_some() {}
-        for request in requests {
-            info!(node = %request.name, program = %request.how.program, "cutting the power of the node");
-            self.memory.change(|leader_memory| {
-                leader_memory.observed.record_fencing_started(request.node, request.boot)
-            });
-            let (consensus, memory) = (self.consensus.clone(), self.memory.clone());
-            let (me, fence_dirs) = (self.me, Arc::clone(&self.fence_dirs));
-            self.running.spawn(async move {
-                fence_node(&consensus, &memory, me, &fence_dirs, request).await
-            });
-        }
+/// Starts the requested power cuts. Their programs are killed when `running` is dropped.
+pub(super) fn start(leader: &Leader, running: &mut JoinSet<()>, requests: Vec<FencingRequest>) {
+    while running.try_join_next().is_some() {}
+    for request in requests {
+        info!(node = %request.name, program = %request.how.program, "cutting the power of the node");
+        leader.memory.change(|it| it.observed.record_fencing_started(request.node, request.boot));
+        running.spawn(fence_node(leader.clone(), request));
     }
 }
 
-async fn fence_node(
-    consensus: &Consensus,
-    memory: &LeaderState,
-    me: NodeId,
-    fence_dirs: &FenceDirs,
-    request: FencingRequest,
-) {
+async fn fence_node(leader: Leader, request: FencingRequest) {
+    let Leader { consensus, memory, me, fence_dirs } = &leader;
     let why = match fence::power_off(fence_dirs, &request.name, &request.how).await {
-        Ok(()) => match confirm(consensus, memory, me, &request).await {
+        Ok(()) => match confirm(&leader, &request).await {
             Ok(()) => return,
             Err(why) => why,
         },
-        Err(error) => error_with_hint(&error),
+        Err(error) => format!("{} ({})", chain(&error), error.hint()),
     };
     warn!(node = %request.name, program = %request.how.program, why, "cannot confirm that the power of the node is off");
     let now = clock::boot_time();
@@ -73,25 +39,16 @@ async fn fence_node(
         leader_memory.observed.record_fencing_failed(request.node, request.boot, why.clone(), now)
     });
     if first {
-        report_failure(consensus, me, &request, &why).await;
+        report_failure(consensus, *me, &request, &why).await;
     }
 }
 
-/// Returns the error with its causes and its hint.
-fn error_with_hint(error: &FenceError) -> String {
-    format!("{} ({})", chain(error), error.hint())
-}
-
 /// Commits that the node is off.
-async fn confirm(
-    consensus: &Consensus,
-    memory: &LeaderState,
-    me: NodeId,
-    request: &FencingRequest,
-) -> Result<(), String> {
+async fn confirm(leader: &Leader, request: &FencingRequest) -> Result<(), String> {
+    let Leader { consensus, memory, me, .. } = leader;
     let now = clock::now();
     let until = memory.with(|observed, _| observed.latest_wall_clock(request.node, now));
-    let from = consensus.read(|cluster| cluster.nodes.get(&me).map(|node| node.name.clone()));
+    let from = consensus.read(|cluster| cluster.nodes.get(me).map(|node| node.name.clone()));
     let from = from.ok_or("this node is not a member any more")?;
     let by = ConfirmedBy::Agent { program: request.how.program.clone(), from };
     let command = Command::ConfirmNodeOff { node: request.node, boot: request.boot, until, by };

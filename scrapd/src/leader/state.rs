@@ -4,18 +4,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use scrap_decide::facts::observed::Observed;
 use scrap_decide::leader::Blocked;
+use scrap_host::os::fence::FenceDirs;
+use scrap_schema::id::NodeId;
 use tokio::sync::Notify;
+
+use crate::consensus::Consensus;
 
 /// The reports that the leader has received, and its blocked work. Empty on a node that does not lead.
 #[derive(Clone, Default)]
 pub struct LeaderState {
-    pub(super) inner: Arc<LeaderInner>,
+    memory: Arc<Mutex<LeaderMemory>>,
+    pub(super) news: Arc<Notify>,
 }
 
-#[derive(Default)]
-pub(super) struct LeaderInner {
-    pub(super) memory: Mutex<LeaderMemory>,
-    pub(super) news: Notify,
+/// The handles that the tasks of the leader share.
+#[derive(Clone)]
+pub(super) struct Leader {
+    pub(super) consensus: Consensus,
+    pub(super) memory: LeaderState,
+    pub(super) me: NodeId,
+    pub(super) fence_dirs: Arc<FenceDirs>,
 }
 
 #[derive(Default)]
@@ -27,11 +35,11 @@ pub(super) struct LeaderMemory {
 impl LeaderState {
     /// Reads the received reports and the blocked work. Keep `f` short, because renewals wait meanwhile.
     pub fn with<R>(&self, f: impl FnOnce(&Observed, &[Blocked]) -> R) -> R {
-        let leader_memory = self.inner.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let leader_memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
         f(&leader_memory.observed, &leader_memory.waiting)
     }
 
     pub(super) fn change<R>(&self, f: impl FnOnce(&mut LeaderMemory) -> R) -> R {
-        f(&mut self.inner.memory.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.memory.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
