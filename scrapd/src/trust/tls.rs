@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use reqwest::ClientBuilder;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
+use rustls::client::{ResolvesClientCert, WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -15,7 +14,8 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{
-    AlertDescription, ClientConfig, RootCertStore, ServerConfig, SignatureScheme, version,
+    AlertDescription, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, SignatureScheme,
+    version,
 };
 use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
@@ -46,50 +46,28 @@ fn tls_error(what: &'static str) -> impl Fn(rustls::Error) -> TrustError {
 
 /// The clock for checking certificates. It is the wall clock, except if that shows a time before the node's own
 /// certificate became valid. Then it is the last recorded time: machines without a clock battery start in 1970, and
-/// need connections to other nodes before they can get the time. [`NodeVerifier`] accepts certificates that are newer.
-struct CertificateClock {
-    certified_key: Arc<ArcSwap<CertifiedKey>>,
-    last_recorded: Duration,
-}
-
-impl std::fmt::Debug for CertificateClock {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CertificateClock")
-            .field("noted", &self.last_recorded)
-            .finish_non_exhaustive()
-    }
-}
-
-impl TimeProvider for CertificateClock {
+/// need connections to other nodes before they can get the time. `NodeVerifier` accepts certificates that are newer.
+impl TimeProvider for Trust {
     fn current_time(&self) -> Option<UnixTime> {
         let now = since_1970(scrap_host::os::clock::wall());
-        let (from, until) = validity(&self.certified_key.load()).unwrap_or_default();
+        let (from, until) = self.validity().unwrap_or_default();
         let now = if now < from { self.last_recorded.clamp(from, until.max(from)) } else { now };
         Some(UnixTime::since_unix_epoch(now))
     }
 }
 
-/// Provides the present certificate of this node for each handshake.
-#[derive(Debug)]
-struct OwnCertificate(Arc<ArcSwap<CertifiedKey>>);
-
 /// Provides the certificate for browsers to clients that ask for its name, and the one of this node to all others.
-#[derive(Debug)]
-struct ServerCertificates {
-    own: Arc<ArcSwap<CertifiedKey>>,
-    for_browsers: Arc<OnceLock<BrowserCertificate>>,
-}
-
-impl ResolvesServerCert for ServerCertificates {
+impl ResolvesServerCert for Trust {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let for_browser = || self.for_browsers.get()?.for_name(hello.server_name()?);
-        Some(for_browser().unwrap_or_else(|| self.own.load_full()))
+        Some(for_browser().unwrap_or_else(|| self.certified_key.load_full()))
     }
 }
 
-impl ResolvesClientCert for OwnCertificate {
+/// Provides the present certificate of this node for each handshake.
+impl ResolvesClientCert for Trust {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.0.load_full())
+        Some(self.certified_key.load_full())
     }
 
     fn has_certs(&self) -> bool {
@@ -241,19 +219,9 @@ impl Trust {
     #[must_use]
     pub fn has_addresses(&self, ip_addresses: &[IpAddr]) -> bool {
         let certified_key = self.certified_key.load();
-        let named = certified_key
-            .cert
-            .first()
-            .map(|shown| certificate_addresses(shown))
-            .unwrap_or_default();
+        let named =
+            certified_key.cert.first().map_or_else(Vec::new, |it| certificate_addresses(it));
         ip_addresses.iter().all(|address| named.contains(address))
-    }
-
-    fn clock(&self) -> Arc<CertificateClock> {
-        Arc::new(CertificateClock {
-            certified_key: Arc::clone(&self.certified_key),
-            last_recorded: self.last_recorded,
-        })
     }
 
     /// Returns the same settings with the last recorded time.
@@ -267,12 +235,7 @@ impl Trust {
     /// # Errors
     /// Returns an error if TLS cannot be set up.
     pub fn client(&self) -> Result<ClientBuilder, TrustError> {
-        let config = ClientConfig::builder_with_details(crypto_provider(), self.clock())
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(tls_error("TLS 1.3 is not available"))?
-            .dangerous()
-            .with_custom_certificate_verifier(self.server_verifier()?)
-            .with_client_cert_resolver(Arc::new(OwnCertificate(Arc::clone(&self.certified_key))));
+        let config = self.client_config()?.with_client_cert_resolver(Arc::new(self.clone()));
         Ok(scrap_wire::client(config)
             .pool_max_idle_per_host(IDLE_CONNECTIONS)
             .pool_idle_timeout(IDLE_MAX))
@@ -283,12 +246,7 @@ impl Trust {
     /// # Errors
     /// Returns an error if TLS cannot be set up.
     pub fn anonymous_client(&self) -> Result<ClientBuilder, TrustError> {
-        let config = ClientConfig::builder_with_details(crypto_provider(), self.clock())
-            .with_protocol_versions(&[&version::TLS13])
-            .map_err(tls_error("TLS 1.3 is not available"))?
-            .dangerous()
-            .with_custom_certificate_verifier(self.server_verifier()?)
-            .with_no_client_auth();
+        let config = self.client_config()?.with_no_client_auth();
         Ok(scrap_wire::client(config))
     }
 
@@ -319,14 +277,17 @@ impl Trust {
             .ok_or_else(|| strange("the previous certificate does not identify a node"))
     }
 
-    /// Returns the verifier for the certificates of servers, which must be nodes of this cluster.
-    fn server_verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, TrustError> {
+    /// Returns the settings of a client that accepts only nodes of this cluster as servers.
+    fn client_config(&self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TrustError> {
+        let config = ClientConfig::builder_with_details(crypto_provider(), Arc::new(self.clone()))
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(tls_error("TLS 1.3 is not available"))?;
         let fail = tls_error("cannot set up the verification of server certificates");
         let roots = Arc::clone(&self.roots);
         let standard = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider())
             .build()
             .map_err(|error| fail(rustls::Error::General(error.to_string())))?;
-        Ok(Arc::new(NodeVerifier::new(standard)))
+        Ok(config.dangerous().with_custom_certificate_verifier(Arc::new(NodeVerifier(standard))))
     }
 
     fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TrustError> {
@@ -343,14 +304,11 @@ impl Trust {
     /// # Errors
     /// Returns an error if TLS cannot be set up.
     pub fn acceptor(&self) -> Result<ClusterTlsAcceptor, TrustError> {
-        let config = ServerConfig::builder_with_details(crypto_provider(), self.clock())
+        let config = ServerConfig::builder_with_details(crypto_provider(), Arc::new(self.clone()))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(tls_error("TLS 1.3 is not available"))?
-            .with_client_cert_verifier(Arc::new(NodeVerifier::new(self.verifier()?)))
-            .with_cert_resolver(Arc::new(ServerCertificates {
-                own: Arc::clone(&self.certified_key),
-                for_browsers: Arc::clone(&self.for_browsers),
-            }));
+            .with_client_cert_verifier(Arc::new(NodeVerifier(self.verifier()?)))
+            .with_cert_resolver(Arc::new(self.clone()));
         Ok(ClusterTlsAcceptor {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             is_out: Arc::new(|_| false),

@@ -16,14 +16,7 @@ use scrap_schema::unit::Span;
 
 /// Accepts what the standard verifier accepts, and certificates that are not valid yet.
 #[derive(Debug)]
-pub(super) struct NodeVerifier<V: ?Sized>(Arc<V>);
-
-impl<V: ?Sized> NodeVerifier<V> {
-    /// Creates a verifier from the standard one.
-    pub(super) fn new(standard: Arc<V>) -> Self {
-        Self(standard)
-    }
-}
+pub(super) struct NodeVerifier<V: ?Sized>(pub(super) Arc<V>);
 
 /// Calls `verify` with the present time. If the certificate is not valid yet, calls it with the start of its validity.
 fn verify_at<T>(now: UnixTime, verify: impl Fn(UnixTime) -> Result<T, Error>) -> Result<T, Error> {
