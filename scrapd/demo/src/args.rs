@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use scrap_schema::id::Name;
 
 use crate::programs::DEFAULT_DIR;
@@ -29,11 +29,24 @@ pub(crate) enum DemoVerb {
     /// Start the demo in the background, or restart the nodes that are down, and wait until all nodes are online
     Up,
     /// Stop all nodes and their grains cleanly
-    Stop(DemoStop),
+    Stop {
+        /// Also remove all files of the demo
+        #[arg(long)]
+        purge: bool,
+    },
     /// Kill a node like a power failure: its daemon and all its grains, without a clean shutdown
-    Kill(DemoKill),
+    Kill {
+        /// Name of the node
+        node: Name,
+        /// Kill only the daemon: its grains continue until their lease ends
+        #[arg(long)]
+        only_daemon: bool,
+    },
     /// Start a node that is down
-    Restart(DemoRestart),
+    Restart {
+        /// Name of the node
+        node: Name,
+    },
     /// Show which processes run
     Status,
     /// Show a migration and a failover of a web site under load, and compare the reports of the cluster with what a
@@ -41,31 +54,6 @@ pub(crate) enum DemoVerb {
     Tour,
     /// Serve the dashboard until the demo stops, and print a link to it
     Ui,
-}
-
-/// Arguments of `scrap-demo stop`.
-#[derive(Debug, Args)]
-pub(crate) struct DemoStop {
-    /// Also remove all files of the demo
-    #[arg(long)]
-    pub(crate) purge: bool,
-}
-
-/// Arguments of `scrap-demo kill`.
-#[derive(Debug, Args)]
-pub(crate) struct DemoKill {
-    /// Name of the node
-    pub(crate) node: Name,
-    /// Kill only the daemon: its grains continue until their lease ends
-    #[arg(long)]
-    pub(crate) only_daemon: bool,
-}
-
-/// Arguments of `scrap-demo restart`.
-#[derive(Debug, Args)]
-pub(crate) struct DemoRestart {
-    /// Name of the node
-    pub(crate) node: Name,
 }
 
 #[cfg(test)]

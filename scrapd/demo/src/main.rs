@@ -42,9 +42,11 @@ async fn run(args: DemoCli) -> anyhow::Result<()> {
     match args.verb {
         None => supervise::foreground(&layout).await,
         Some(DemoVerb::Up) => verbs::up(&layout).await,
-        Some(DemoVerb::Stop(stop)) => verbs::stop(&layout, stop.purge).await,
-        Some(DemoVerb::Kill(kill)) => verbs::kill(&layout, &kill.node, kill.only_daemon).await,
-        Some(DemoVerb::Restart(node)) => verbs::restart(&layout, &node.node).await,
+        Some(DemoVerb::Stop { purge }) => verbs::stop(&layout, purge).await,
+        Some(DemoVerb::Kill { node, only_daemon }) => {
+            verbs::kill(&layout, &node, only_daemon).await
+        }
+        Some(DemoVerb::Restart { node }) => verbs::restart(&layout, &node).await,
         Some(DemoVerb::Status) => verbs::status(&layout).await,
         Some(DemoVerb::Tour) => tour::tour(&layout).await,
         Some(DemoVerb::Ui) => verbs::ui(&layout).await,

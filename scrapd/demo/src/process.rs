@@ -84,12 +84,9 @@ impl RunningProcess {
 
 /// Returns whether a process ends within a time. Its handle becomes readable at that moment.
 fn ended_within(handle: &OwnedFd, limit: Duration) -> bool {
-    let limit = Timespec {
-        tv_sec: i64::try_from(limit.as_secs()).unwrap_or(i64::MAX),
-        tv_nsec: i64::from(limit.subsec_nanos()),
-    };
+    let limit = Timespec::try_from(limit).ok();
     let mut watched = [PollFd::new(handle, PollFlags::IN)];
-    matches!(poll(&mut watched, Some(&limit)), Ok(ready) if ready > 0)
+    matches!(poll(&mut watched, limit.as_ref()), Ok(ready) if ready > 0)
 }
 
 fn arguments(pid: u32) -> Vec<u8> {

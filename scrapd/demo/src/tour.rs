@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use scrap_host::os::clock;
 use scrap_schema::api::{
-    ApplyView, ClusterView, DryRun, FailoverView, GrainState, GrainView, MigrateBody, NodeState,
-    NodeView, OperationView, OrphanView,
+    ApplyView, ClusterView, DryRun, GrainState, GrainView, MigrateBody, NodeState, NodeView,
+    OperationView, OrphanView,
 };
 use scrap_schema::id::Name;
 use scrap_schema::operation::OperationState;
@@ -218,7 +218,8 @@ async fn power_cut(
         .await?;
     let grain: GrainView = api.get(GRAIN).await?;
     let lost = promised.lost_entries(&visitor.list_entries().await?);
-    let reported = last_failover(&grain)?;
+    let missing = "the grain runs on another node, but its status contains no failover";
+    let reported = grain.status.last_failover.clone().context(missing)?;
     let to = node(&grain)?;
     let outside_ms = visitor.ledger().longest_gap(cut, back);
     print_line(format!("   {owner} -> {to}, measured downtime {:.1} s", seconds(outside_ms)));
@@ -242,14 +243,6 @@ async fn power_cut(
         .ok();
     let understated = describe_understated_loss(&lost, reported.loss.as_ref());
     Ok((FailoverReport { from: owner, to, outside_ms, lost, reported, understated }, orphan))
-}
-
-fn last_failover(grain: &GrainView) -> anyhow::Result<FailoverView> {
-    grain
-        .status
-        .last_failover
-        .clone()
-        .context("the grain runs on another node, but its status contains no failover")
 }
 
 /// Converts milliseconds to seconds, for display.

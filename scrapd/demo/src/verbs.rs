@@ -1,7 +1,7 @@
 //! The commands for a running demo, one function each. They find its processes by their records, and never trust a pid
 //! alone.
 
-use std::fs::OpenOptions;
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -51,8 +51,7 @@ pub(super) async fn up(layout: &Layout) -> anyhow::Result<()> {
     stop_nodes(layout).await?;
     layout.write()?;
     let path = layout.log();
-    let log = OpenOptions::new().create(true).write(true).truncate(true).open(&path);
-    let log = log.with_context(|| format!("cannot open `{}`", path.display()))?;
+    let log = File::create(&path).with_context(|| format!("cannot open `{}`", path.display()))?;
     let mut command = programs::command("scrap-demo")?;
     command.arg("--dir").arg(&layout.dir).stdout(log.try_clone()?).stderr(log);
     let mut child = programs::start(&mut command)?;
@@ -112,20 +111,14 @@ pub(super) async fn ui(layout: &Layout) -> anyhow::Result<()> {
 pub(super) async fn kill(layout: &Layout, name: &Name, only_daemon: bool) -> anyhow::Result<()> {
     let node = layout.node(name)?;
     must_exist(layout)?;
-    match kill_node(node, only_daemon).await? {
-        0 => {
-            let hint = format!("start it with `{} restart {name}`", layout.command());
-            Err(error_with_hint(format!("the daemon of node `{name}` is not running"), hint))
-        }
-        1 => {
-            print_line(format!("node {name}: 1 process killed"));
-            Ok(())
-        }
-        ended => {
-            print_line(format!("node {name}: {ended} processes killed"));
-            Ok(())
-        }
+    let ended = kill_node(node, only_daemon).await?;
+    if ended == 0 {
+        let hint = format!("start it with `{} restart {name}`", layout.command());
+        return Err(error_with_hint(format!("the daemon of node `{name}` is not running"), hint));
     }
+    let processes = if ended == 1 { "process" } else { "processes" };
+    print_line(format!("node {name}: {ended} {processes} killed"));
+    Ok(())
 }
 
 /// Starts a node that is down, and waits for its first response.
@@ -158,17 +151,11 @@ pub(super) async fn status(layout: &Layout) -> anyhow::Result<()> {
         print_line(format!("there is no demo in `{}`", layout.dir.display()));
         return Ok(());
     }
-    match supervisor(layout)? {
-        Some(process) => {
-            print_line(format!("demo in `{}`, process {}", layout.dir.display(), process.pid))
-        }
-        None => print_line(format!("demo in `{}`, not running", layout.dir.display())),
-    }
+    let state =
+        supervisor(layout)?.map_or("not running".into(), |it| format!("process {}", it.pid));
+    print_line(format!("demo in `{}`, {state}", layout.dir.display()));
     for node in &layout.nodes {
-        let state = match daemon(node)? {
-            Some(process) => format!("process {}", process.pid),
-            None => "down".to_owned(),
-        };
+        let state = daemon(node)?.map_or("down".into(), |it| format!("process {}", it.pid));
         let grains = process::grains(&node.dir, &node.run_dir)?.len();
         print_line(format!(
             "  {:<6} {:<16} {state}, {grains} grain processes",

@@ -34,8 +34,6 @@ pub(super) struct Acknowledged {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ledger {
     pub(super) acknowledged: Vec<Acknowledged>,
-    /// Number of requests that were not acknowledged.
-    pub(super) failures: u64,
 }
 
 /// Acknowledged entries that do not exist any more.
@@ -53,8 +51,7 @@ pub(super) struct LostEntries {
 impl LostEntries {
     /// Returns the length of `window` in seconds.
     pub(super) fn seconds(&self) -> f64 {
-        let ms = self.window.map_or(0, |(from, until)| until.since(from).ms());
-        f64::from(u32::try_from(ms).unwrap_or(u32::MAX)) / 1000.0
+        super::seconds(self.window.map_or(0, |(from, until)| until.since(from).ms()))
     }
 }
 
@@ -168,7 +165,7 @@ mod tests {
                 bytes: 10,
             }
         };
-        Ledger { acknowledged: text.split_whitespace().map(one).collect(), failures: 0 }
+        Ledger { acknowledged: text.split_whitespace().map(one).collect() }
     }
 
     fn loss(from: i64, until: i64) -> Loss {

@@ -63,31 +63,19 @@ impl TourReport {
         let (moved, failed) = (&self.migration, &self.failover);
         line("migration", format!("{} -> {}", moved.from, moved.to));
         let ms = |ms: Option<u64>| ms.map_or_else(|| "nothing".to_owned(), |ms| format!("{ms} ms"));
-        line(
-            "  downtime",
-            format!(
-                "reported {}, measured {} ms, predicted {}",
-                ms(moved.inside_ms),
-                moved.outside_ms,
-                ms(moved.expected_ms)
-            ),
-        );
+        let (reported, measured, predicted) =
+            (ms(moved.inside_ms), moved.outside_ms, ms(moved.expected_ms));
+        let downtime =
+            format!("reported {reported}, measured {measured} ms, predicted {predicted}");
+        line("  downtime", downtime);
         line("  lost entries", moved.lost.to_string());
         line(
             "power cut",
             format!("{} -> {}, epoch {}", failed.from, failed.to, failed.reported.epoch),
         );
         line("  downtime", format!("measured {:.1} s", seconds(failed.outside_ms)));
-        let lost = &failed.lost;
-        line(
-            "  lost entries",
-            format!(
-                "{}, {} bytes, written within {:.2} s",
-                lost.entries,
-                lost.bytes,
-                lost.seconds()
-            ),
-        );
+        let (LostEntries { entries, bytes, .. }, within) = (&failed.lost, failed.lost.seconds());
+        line("  lost entries", format!("{entries}, {bytes} bytes, written within {within:.2} s"));
         line("  reported loss", describe_reported_loss(&failed.reported));
         match &self.orphan {
             Some(orphan) => {
@@ -120,17 +108,12 @@ impl TourReport {
                 "{all} acknowledged entries are missing, but the failover lost only {known}"
             ));
         }
-        broken.extend(
-            self.failover
-                .understated
-                .iter()
-                .map(|how| format!("the reported loss is too small: {how}")),
-        );
-        broken.extend(
-            self.double_run
-                .iter()
-                .map(|how| format!("two nodes ran the guestbook at the same time: {how}")),
-        );
+        if let Some(how) = &self.failover.understated {
+            broken.push(format!("the reported loss is too small: {how}"));
+        }
+        if let Some(how) = &self.double_run {
+            broken.push(format!("two nodes ran the guestbook at the same time: {how}"));
+        }
         if self.failover.lost.entries > 0 && self.orphan.is_none() {
             broken.push("the newer data of the failed node is not listed as an orphan".to_owned());
         }

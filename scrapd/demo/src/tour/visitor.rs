@@ -108,16 +108,10 @@ async fn add_entries(http: Client, url: String, run: String, ledger: Arc<Mutex<L
         ticks.tick().await;
         let sent = clock::wall();
         let text = format!("tour {run}, line {number}");
-        match add_entry(&http, &url, text).await {
-            Some((entry, bytes)) => lock(&ledger).acknowledged.push(Acknowledged {
-                entry,
-                sent,
-                answered: clock::wall(),
-                at: clock::boot_time(),
-                bytes,
-            }),
-            None => lock(&ledger).failures += 1,
-        }
+        let Some((entry, bytes)) = add_entry(&http, &url, text).await else { continue };
+        let mut ledger = lock(&ledger);
+        let (answered, at) = (clock::wall(), clock::boot_time());
+        ledger.acknowledged.push(Acknowledged { entry, sent, answered, at, bytes });
     }
 }
 

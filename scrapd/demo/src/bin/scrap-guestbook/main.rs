@@ -166,10 +166,9 @@ async fn add_entry(State(service): State<Arc<Service>>, body: Bytes) -> Response
     };
     let (node, epoch) = (service.place.node.clone(), service.place.epoch.clone());
     let written = tokio::task::spawn_blocking(move || service.book.add(text, node, epoch)).await;
-    match written {
-        Ok(Ok(entry)) => (StatusCode::CREATED, Json(entry)).into_response(),
-        Ok(Err(error)) => internal_error(&error),
-        Err(error) => internal_error(&error.into()),
+    match written.map_err(anyhow::Error::from).flatten() {
+        Ok(entry) => (StatusCode::CREATED, Json(entry)).into_response(),
+        Err(error) => internal_error(&error),
     }
 }
 
@@ -204,10 +203,9 @@ async fn upload(
         return text_response(StatusCode::BAD_REQUEST, message);
     };
     let written = tokio::task::spawn_blocking(move || site::write(&path, &body)).await;
-    match written {
-        Ok(Ok(())) => StatusCode::NO_CONTENT.into_response(),
-        Ok(Err(error)) => internal_error(&error),
-        Err(error) => internal_error(&error.into()),
+    match written.map_err(anyhow::Error::from).flatten() {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => internal_error(&error),
     }
 }
 
