@@ -59,8 +59,10 @@ pub async fn run(local: Arc<LocalNode>, shutdown: CancellationToken) {
             let removable = removable.map(|(name, it)| (name.clone(), it.spec.clone()));
             (jobs.collect(), removable.collect())
         });
-        jobs.follow(mine, &shutdown, |name, job, cancel| perform(local.clone(), name, job, cancel));
-        watchers.follow(removable, &shutdown, |name, spec, cancel| {
+        follow(&mut jobs, mine, &shutdown, |name, job, cancel| {
+            perform(local.clone(), name, job, cancel)
+        });
+        follow(&mut watchers, removable, &shutdown, |name, spec, cancel| {
             disks::watch(local.clone(), name, spec, cancel)
         });
         tokio::select! {
@@ -72,30 +74,22 @@ pub async fn run(local: Arc<LocalNode>, shutdown: CancellationToken) {
 }
 
 /// At most one task for each target, with the order that it carries out.
-struct Tasks<T>(BTreeMap<Name, (T, DropGuard)>);
+type Tasks<T> = BTreeMap<Name, (T, DropGuard)>;
 
-impl<T> Default for Tasks<T> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<T: Clone + PartialEq> Tasks<T> {
-    /// Cancels the tasks whose orders have changed or ended, and starts those for new orders.
-    fn follow<F: Future<Output = ()> + Send + 'static>(
-        &mut self,
-        orders: BTreeMap<Name, T>,
-        shutdown: &CancellationToken,
-        start: impl Fn(Name, T, CancellationToken) -> F,
-    ) {
-        self.0.retain(|name, (order, _)| orders.get(name) == Some(order));
-        for (name, order) in orders {
-            self.0.entry(name.clone()).or_insert_with(|| {
-                let cancel = shutdown.child_token();
-                tokio::spawn(start(name, order.clone(), cancel.clone()));
-                (order, cancel.drop_guard())
-            });
-        }
+/// Cancels the tasks whose orders have changed or ended, and starts those for new orders.
+fn follow<T: Clone + PartialEq, F: Future<Output = ()> + Send + 'static>(
+    tasks: &mut Tasks<T>,
+    orders: BTreeMap<Name, T>,
+    shutdown: &CancellationToken,
+    start: impl Fn(Name, T, CancellationToken) -> F,
+) {
+    tasks.retain(|name, (order, _)| orders.get(name) == Some(order));
+    for (name, order) in orders {
+        tasks.entry(name.clone()).or_insert_with(|| {
+            let cancel = shutdown.child_token();
+            tokio::spawn(start(name, order.clone(), cancel.clone()));
+            (order, cancel.drop_guard())
+        });
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use scrap_decide::apply::proposal_policy::require_versions;
-use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::cluster::{Cluster, Task};
 use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::{BackupCommand, Command};
@@ -87,10 +87,7 @@ pub fn decrypt_keys(
     };
     certificates.consensus.read(|cluster| {
         let target = cluster.targets.get(name).ok_or_else(|| no_target(name))?;
-        let maintains = target
-            .job
-            .as_ref()
-            .is_some_and(|job| job.task == scrap_decide::state::cluster::Task::Maintain);
+        let maintains = target.job.as_ref().is_some_and(|job| job.task == Task::Maintain);
         Ok(Some(TargetKeys {
             secrets: target_secrets(cluster, &cipher, &target.spec, &key)?,
             of_grains: maintains.then(|| seal_secrets(cluster, &cipher, &key)).transpose()?,

@@ -69,18 +69,13 @@ pub(super) async fn describe_regularly(local: Arc<LocalNode>, shutdown: Cancella
 async fn write(local: &LocalNode, grain: GrainId, json: &str) -> bool {
     let (datasets, id) = (&local.host.datasets, DatasetId::Grain(grain));
     let Some(_lock) = local.agent.reserve(ActionLock::Metadata(grain)) else { return false };
-    let json = json.to_owned();
-    let written = async {
-        match datasets.get_existing(id).await?.properties.get(PROPERTY) == Some(&json) {
-            true => Ok(()),
-            false => {
-                datasets.set_properties(id, BTreeMap::from([(PROPERTY.to_owned(), json)])).await
-            }
-        }
+    let written = match datasets.get_existing(id).await {
+        Ok(found) if found.properties.get(PROPERTY).is_some_and(|it| it == json) => Ok(()),
+        Ok(_) => datasets.set_properties(id, [(PROPERTY.to_owned(), json.to_owned())].into()).await,
+        Err(error) => Err(error),
     };
-    let written = written.await;
     written
-        .inspect_err(|error| tracing::debug!(error = chain(error), "cannot describe a dataset"))
+        .inspect_err(|it| tracing::debug!(error = chain(it), "cannot describe a dataset"))
         .is_ok()
 }
 
@@ -88,10 +83,8 @@ async fn write(local: &LocalNode, grain: GrainId, json: &str) -> bool {
 fn read(grain: GrainId, dataset: &Dataset) -> Option<DatasetDescription> {
     let property = |name: &str| dataset.properties.get(name);
     property(PROPERTY).and_then(|json| serde_json::from_str(json).ok()).or_else(|| {
-        let (name, spec) = (
-            property("scrap:name")?.parse().ok()?,
-            serde_json::from_str(property("scrap:manifest")?).ok()?,
-        );
+        let name = property("scrap:name")?.parse().ok()?;
+        let spec = serde_json::from_str(property("scrap:manifest")?).ok()?;
         let definition =
             GrainDefinition { name, labels: Labels::new(), annotations: Labels::new(), spec };
         let record = SeriesRecord {

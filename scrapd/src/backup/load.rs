@@ -20,7 +20,7 @@ use super::access::{OpenTarget, local_error};
 use super::images;
 use crate::local::LocalNode;
 use crate::local::agent_state::update::{ActionResult, PROPERTY_RESTORED};
-use crate::local::datasets::read_dataset;
+use crate::local::datasets::{dataset_options, read_dataset};
 
 /// Interval in which the progress is reported, and the order is checked.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
@@ -172,13 +172,9 @@ impl Load<'_> {
         let lock = host.backups.lock_restore(grain).await.map_err(local_error)?;
         // The quota follows later, because the files of the template count, too.
         let options = self.local.consensus.read(|cluster| {
-            let spec = &cluster.grains.get(&grain)?.spec;
-            let record_size = spec.resources.record_size.unwrap_or_default();
-            Some(DatasetOptions {
-                record_size,
-                is_shared: spec.is_volume(),
-                ..DatasetOptions::default()
-            })
+            let DatasetOptions { record_size, is_shared, .. } =
+                dataset_options(cluster.grains.get(&grain)?);
+            Some(DatasetOptions { record_size, is_shared, ..DatasetOptions::default() })
         });
         let options = options.unwrap_or_default();
         host.datasets.destroy(DatasetId::Grain(grain)).await.map_err(local_error)?;

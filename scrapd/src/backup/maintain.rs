@@ -162,10 +162,8 @@ async fn save_templates(
         let (name, is_trial) = (template.name, local.consensus.read(is_trial));
         let label = Label { subject, name, cluster, is_trial, id: template.guid, time };
         let source = Source::Snapshot { id, previous: None, bases: &[] };
-        let saved = despite_stale_locks(local, open, || {
-            open.target.save(&local.host.datasets, source, &label)
-        })
-        .await;
+        let save = || open.target.save(&local.host.datasets, source, &label);
+        let saved = despite_stale_locks(local, open, save).await;
         let removed = local.host.datasets.unmount_views(id).await;
         saved?;
         removed.map_err(local_error)?;

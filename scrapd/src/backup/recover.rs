@@ -104,9 +104,8 @@ impl<'a> Recovery<'a> {
                 self.view.grains.push(RecoveredGrain { name: name.clone(), data, operation });
             }
             Err(refusal) => {
-                self.view
-                    .missing
-                    .push(format!("grain {name}: {refusal}; correct this, and repeat the command"));
+                let note = format!("grain {name}: {refusal}; correct this, and repeat the command");
+                self.view.missing.push(note);
             }
         }
         Ok(())
@@ -144,20 +143,18 @@ impl<'a> Recovery<'a> {
             );
             self.view.missing.extend(Some(note).filter(|note| !self.view.missing.contains(note)));
         }
+        let object = format!("policy {name}");
         match present {
             Some(present) if present == policy => Ok(()),
             Some(present) if !is_built_in(&(name.clone(), present.clone())) => {
                 self.view
                     .missing
-                    .push(format!("policy {name}: this cluster keeps its own, which differs"));
+                    .push(format!("{object}: this cluster keeps its own, which differs"));
                 Ok(())
             }
             Some(_) | None => {
-                self.create(
-                    format!("policy {name}"),
-                    Command::PutPolicy { name: name.clone(), if_index: None, policy },
-                )
-                .await
+                let command = Command::PutPolicy { name: name.clone(), if_index: None, policy };
+                self.create(object, command).await
             }
         }
     }

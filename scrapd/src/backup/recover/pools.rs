@@ -139,16 +139,9 @@ impl Recovery<'_> {
             return Ok(());
         };
         let (arch, os, object) = (facts.arch, facts.os, format!("template {name}"));
-        let command = Command::AddTemplate {
-            template,
-            name: name.clone(),
-            guid,
-            size,
-            arch,
-            os,
-            description: None,
-            node,
-        };
+        let (name, description) = (name.clone(), None);
+        let command =
+            Command::AddTemplate { template, name, guid, size, arch, os, description, node };
         self.create(object, command).await
     }
 }
