@@ -277,7 +277,7 @@ async fn renew_once(
         pool,
         network,
         runtime: local.host.runtime.problem(),
-        apps: crate::grains::apps::problem(),
+        apps: scrap_host::app::missing_programs(),
         sync: super::gates::obstacle(local),
         limits: local.host.runtime.limits_error(),
         previous_run_end,

@@ -74,8 +74,9 @@ impl Wanted {
             .filter(|_| is_wanted)
     }
 
-    fn read(local: &LocalNode, grain: GrainId) -> Option<Self> {
-        local.consensus.read(|cluster| Self::of(local, cluster, cluster.grains.get(&grain)?))
+    fn read(local: &LocalNode, grain: GrainId) -> Result<Self, &'static str> {
+        let wanted = local.consensus.read(|it| Self::of(local, it, it.grains.get(&grain)?));
+        wanted.ok_or("this node cannot run the grain any more")
     }
 }
 
@@ -86,11 +87,6 @@ pub(crate) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &Canc
     tasks.spawn(window::update_regularly(local.clone(), shutdown.clone()));
 }
 
-/// Returns why this node cannot start applications.
-pub(crate) fn problem() -> Option<String> {
-    app::missing_programs()
-}
-
 /// Unpacks the images of the version that an update brings. The present one can run meanwhile.
 pub(crate) async fn unpack(
     local: &LocalNode,
@@ -98,7 +94,7 @@ pub(crate) async fn unpack(
     version: &Version,
 ) -> Result<(), BoxError> {
     let _lock = local.host.apps.lock(grain).await;
-    let wanted = Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?;
+    let wanted = Wanted::read(local, grain)?;
     roots::create(local, grain, &version.services, wanted.ids).await.map(drop)
 }
 
@@ -181,7 +177,7 @@ async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
 /// Prepares or removes the roots of a grain. Returns whether nothing is left to do.
 async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     let lock = local.host.apps.lock(grain).await;
-    let wanted = Wanted::read(local, grain);
+    let wanted = Wanted::read(local, grain).ok();
     let may_run = local
         .agent
         .with(|state| state.is_alive(grain) || state.facts.busy.contains(&ActionLock::Run(grain)));
@@ -190,12 +186,8 @@ async fn prepare(local: &LocalNode, grain: GrainId) -> bool {
     let work = async {
         // Unpacking can run with the ids of the grain, so a start or a stop of the grain would end it.
         if may_run {
-            let running = wanted.as_ref().filter(|it| it.is_running);
-            return if running.is_some() {
-                release_outdated(local, grain, running, true).await
-            } else {
-                Ok(())
-            };
+            let Some(running) = wanted.as_ref().filter(|it| it.is_running) else { return Ok(()) };
+            return release_outdated(local, grain, Some(running), true).await;
         }
         release_outdated(local, grain, wanted.as_ref(), false).await?;
         let Some(wanted) = &wanted else { return Ok(()) };

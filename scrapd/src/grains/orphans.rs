@@ -77,25 +77,19 @@ fn change(change: datasets::Change) -> OrphanChange {
 /// Returns a path as text. Control characters and bytes that are not UTF-8 are written as `\xNN`, so that they cannot
 /// control a terminal.
 pub(crate) fn printable_path(path: &[u8]) -> String {
+    let escape = |byte: u8| format!("\\x{byte:02x}");
     let mut shown = String::with_capacity(path.len());
     for chunk in path.utf8_chunks() {
         for character in chunk.valid().chars() {
             if character.is_control() {
-                let mut bytes = [0; 4];
-                character.encode_utf8(&mut bytes).bytes().for_each(|byte| escape(&mut shown, byte));
+                shown.extend(character.to_string().bytes().map(escape));
             } else {
                 shown.push(character);
             }
         }
-        chunk.invalid().iter().for_each(|byte| escape(&mut shown, *byte));
+        shown.extend(chunk.invalid().iter().copied().map(escape));
     }
     shown
-}
-
-fn escape(shown: &mut String, byte: u8) {
-    use std::fmt::Write as _;
-    // Writing to a `String` does not fail.
-    let _ = write!(shown, "\\x{byte:02x}");
 }
 
 /// Returns a folder in which the files of an orphan can be read until [`unmount_views`] is called.

@@ -101,11 +101,8 @@ async fn source_of(
 /// Mounts a volume on this node with its children in it, and returns its path.
 pub(crate) async fn mount_volume(local: &LocalNode, volume: GrainId) -> Result<PathBuf, BoxError> {
     local.host.datasets.ensure_head_mounted(volume).await?;
-    for (path, child) in local
-        .consensus
-        .read(|cluster| Some(cluster.grains.get(&volume)?.mounted_children()))
-        .unwrap_or_default()
-    {
+    let children = local.consensus.read(|it| Some(it.grains.get(&volume)?.mounted_children()));
+    for (path, child) in children.unwrap_or_default() {
         let is_here = |it: &&Grain| it.owner == Some(local.me) && it.has_dataset;
         let id = local
             .consensus

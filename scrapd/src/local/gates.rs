@@ -111,18 +111,12 @@ impl Gates {
             answers.sort_by_key(|packet| packet.interface);
             for packets in answers.chunk_by(|a, b| a.interface == b.interface) {
                 let grain = packets.first().and_then(|it| self.grain_of(it.interface, &mut names));
-                match grain {
-                    Some(grain)
-                        if self.admit(
-                            grain,
-                            packets.iter().copied().map(Answer::Packet),
-                            false,
-                        ) =>
-                    {
-                        news.notify_one();
-                    }
-                    Some(_) => (),
-                    None => queue.answer(packets, false)?,
+                let Some(grain) = grain else {
+                    queue.answer(packets, false)?;
+                    continue;
+                };
+                if self.admit(grain, packets.iter().copied().map(Answer::Packet), false) {
+                    news.notify_one();
                 }
             }
         }
@@ -244,12 +238,8 @@ impl Gates {
 
     fn linked_to(&self, datasets: &[GrainId]) -> Vec<GrainId> {
         let is_linked = |gate: &Gate| datasets.iter().any(|it| gate.links.contains(it));
-        lock(&self.state)
-            .gates
-            .iter()
-            .filter(|(_, gate)| is_linked(gate))
-            .map(|(id, _)| *id)
-            .collect()
+        let state = lock(&self.state);
+        state.gates.iter().filter(|(_, gate)| is_linked(gate)).map(|(id, _)| *id).collect()
     }
 
     /// Records that the snapshot with this ticket has all writes up to a flush. Can block for a moment.

@@ -16,7 +16,7 @@ use scrap_decide::state::cluster::Grain;
 use scrap_decide::state::rules::reserved_addresses;
 use scrap_host::net::{
     AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
-    LinkOptions, NetError, NetProblem, NetSeverity, Prefix, SecondAddresses,
+    LinkOptions, NetError, NetSeverity, Prefix, SecondAddresses,
 };
 use scrap_host::os::clock;
 use scrap_schema::id::GrainId;
@@ -120,17 +120,11 @@ async fn check_network(
             warn!(%problem, "the network configuration of grains was changed or has a problem");
         }
     }
-    report_problems(local, &problems).await;
-    let lasting = problems.iter().filter(|problem| problem.severity() == NetSeverity::Lasting);
-    lasting.map(|problem| chain(problem)).collect()
-}
-
-/// Reports changes that other programs or users have made to the network of grains.
-async fn report_problems(local: &LocalNode, problems: &[NetProblem]) {
-    let tampered = problems.iter().find(|problem| problem.severity() == NetSeverity::Tampered);
-    if let Some(change) = tampered {
+    if let Some(change) = problems.iter().find(|it| it.severity() == NetSeverity::Tampered) {
         report_problem(local, "network", format!("{change}; scrapd restores it")).await;
     }
+    let lasting = problems.iter().filter(|problem| problem.severity() == NetSeverity::Lasting);
+    lasting.map(|problem| chain(problem)).collect()
 }
 
 /// Applies the configuration and returns it. Returns the error as text if this fails.

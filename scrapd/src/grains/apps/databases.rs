@@ -120,17 +120,14 @@ pub(crate) async fn require_same_major(
             && old.is_some_and(|old| old.digest != service.digest)
             && local.consensus.read(|cluster| cluster.all_run(Feature::MoveIn.since()));
         let is_newer = |it: &String| it.parse::<u32>().ok() > major.parse().ok();
+        let update = format!("scrapctl update {}", grain.name);
         let way = match can_convert {
             _ if found.iter().any(is_newer) => {
-                format!(
-                    "Write the tag of the newer version, or go back with `scrapctl update {} --undo`",
-                    grain.name
-                )
+                format!("Write the tag of the newer version, or go back with `{update} --undo`")
             }
             true if is_confirmed(grain, service) => continue,
             true => format!(
-                "{NEEDS_CONVERSION}: `scrapctl update {} --yes`, with `-f compose.yaml` or `--service {name} --to TAG`",
-                grain.name
+                "{NEEDS_CONVERSION}: `{update} --yes`, with `-f compose.yaml` or `--service {name} --to TAG`"
             ),
             false => manual_steps(grain, name, server),
         };

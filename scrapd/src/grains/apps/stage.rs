@@ -6,7 +6,6 @@ use scrap_decide::state::cluster::Grain;
 use scrap_host::app::{self, Plan};
 use scrap_host::runtime::{Device, Mount, Runtime as _};
 use scrap_host::storage::datasets::Datasets as _;
-use scrap_schema::id::GrainId;
 use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::App;
 use scrap_schema::unit::Bytes;
@@ -26,7 +25,7 @@ pub(crate) async fn stage(
 ) -> Result<(Vec<String>, Vec<Mount>), BoxError> {
     let (apps, grain) = (&local.host.apps, desired.id);
     let _lock = apps.lock(grain).await;
-    let wanted = read_wanted(local, grain)?;
+    let wanted = Wanted::read(local, grain)?;
     // A start can replace an older epoch that still runs.
     if !local.agent.with(|state| state.is_alive(grain)) {
         release_outdated(local, grain, Some(&wanted), false).await?;
@@ -57,7 +56,7 @@ pub(crate) async fn stage_next(
 ) -> Result<(), BoxError> {
     let _lock = local.host.apps.lock(next.id).await;
     let app = next.spec.app.clone().unwrap_or_default();
-    let plan = plan(local, next, &Wanted { app, ..read_wanted(local, next.id)? }, devices).await?;
+    let plan = plan(local, next, &Wanted { app, ..Wanted::read(local, next.id)? }, devices).await?;
     Ok(app::write_next_plan(&local.host.apps.folder(next.id), &plan)?)
 }
 
@@ -69,15 +68,11 @@ pub(crate) async fn stage_again(
 ) -> Result<(), BoxError> {
     let (apps, grain) = (&local.host.apps, desired.id);
     let _lock = apps.lock(grain).await;
-    let wanted = read_wanted(local, grain)?;
+    let wanted = Wanted::read(local, grain)?;
     let plan = plan(local, desired, &wanted, devices).await?;
     let images = roots::mounts(apps, &plan.images, wanted.ids).await;
     local.host.runtime.set_images(grain, &images, wanted.ids).await?;
     Ok(app::write_plan(&apps.folder(grain), &plan)?)
-}
-
-fn read_wanted(local: &LocalNode, grain: GrainId) -> Result<Wanted, BoxError> {
-    Ok(Wanted::read(local, grain).ok_or("this node cannot run the grain any more")?)
 }
 
 /// Returns the plan for the application of `wanted`, and unpacks its missing images.

@@ -83,10 +83,6 @@ pub(super) async fn write_frames(
     }
 }
 
-fn timeout_error(who: &str, idle: Duration) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, format!("{who} for {idle:?}"))
-}
-
 /// The byte count and the hash of a stream.
 #[derive(Default)]
 pub(super) struct Trailer {
@@ -174,16 +170,11 @@ where
         while taken.len() + self.unread.len() < length {
             taken.put(std::mem::take(&mut self.unread));
             let next = timeout(self.idle, self.stream.next()).await;
-            match next.map_err(|_| timeout_error("the sender sent no data", self.idle))? {
-                Some(Ok(bytes)) => self.unread = bytes,
-                Some(Err(error)) => return Err(io::Error::other(error)),
-                None => {
-                    return Err(io::Error::new(
-                        io::ErrorKind::UnexpectedEof,
-                        "the stream ended before its trailer",
-                    ));
-                }
-            }
+            let silent = || format!("the sender sent no data for {:?}", self.idle);
+            let next = next.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, silent()))?;
+            let ended = "the stream ended before its trailer";
+            let next = next.ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, ended))?;
+            self.unread = next.map_err(io::Error::other)?;
         }
         taken.put(self.unread.split_to(length - taken.len()));
         Ok(taken.freeze())

@@ -20,6 +20,7 @@ use scrap_schema::snapshot::Guid;
 use thiserror::Error;
 
 use super::frames;
+use super::send::PIPE;
 use crate::local::LocalNode;
 use crate::local::agent_state::expected_copy::ExpectedCopy;
 use crate::local::agent_state::update::Update;
@@ -29,8 +30,6 @@ use crate::local::stream_limiter::{self, StreamPermit};
 use crate::logging::BoxError;
 use crate::peer::messages::{OfferBody, PoolFeatures, StreamReceipt};
 
-/// Size of the buffer between the network and the dataset.
-const PIPE: usize = 1 << 20;
 /// Limit for the wait until this node has applied the same log index as a node that calls it.
 pub(crate) const CATCH_UP: Duration = Duration::from_secs(3);
 

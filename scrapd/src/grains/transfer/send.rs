@@ -114,10 +114,7 @@ async fn find_resume_token(
         return None;
     }
     let token = local.peers.resume_token(node, grain).await.ok().flatten()?;
-    let unusable = local.agent.with(|state| {
-        let stream = state.streams.get(&(grain, node));
-        stream.and_then(|stream| stream.bad_rest.clone())
-    });
+    let unusable = local.agent.with(|state| state.streams.get(&(grain, node))?.bad_rest.clone());
     (unusable.as_ref() != Some(&token)).then_some(token)
 }
 
@@ -132,9 +129,7 @@ async fn wait_for_permit(
         local.consensus.read(|cluster| stream_priority(cluster.grains.get(&grain), node, from));
     let limits = local.agent.stream_limiter.outgoing();
     let waits = |why: Option<String>| {
-        local.agent.with(|state| {
-            state.streams.entry((grain, node)).or_default().waits = why;
-        });
+        local.agent.with(|state| state.streams.entry((grain, node)).or_default().waits = why);
     };
     waits(limits.wait_reason(traffic));
     let turn = stream_limiter::wait_for_permit(&local.consensus, &limits, grain, node, from).await;
