@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use super::actions::{plan, run_action, take_snapshots};
 use super::{execute, report};
 use crate::local::LocalNode;
+use crate::logging::chain;
 
 /// Limit for sending the last states of stopped grains to other nodes.
 const LAST_STATES: Duration = Duration::from_secs(120);
@@ -145,10 +146,7 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
         Ok(listing) => listing,
         // A grain that cannot be listed does not count as stopped.
         Err(error) => {
-            warn!(
-                error = crate::logging::chain(&error),
-                "cannot list the running grains: none was stopped"
-            );
+            warn!(error = chain(&error), "cannot list the running grains: none was stopped");
             return false;
         }
     };
@@ -168,11 +166,8 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
             local.agent.shuts_down.notify_one();
             let stopped = execute::stop_and_verify(local, grain, grace).await;
             if runs && stopped.is_ok() {
-                info!(
-                    grain = local.grain_name(grain),
-                    why = "its node shuts down",
-                    "grain stopped"
-                );
+                let grain = local.grain_name(grain);
+                info!(grain, why = "its node shuts down", "grain stopped");
             }
             stopped
         });
@@ -183,7 +178,7 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
     }
     let all = stopped.iter().all(Result::is_ok);
     for error in stopped.into_iter().filter_map(Result::err) {
-        warn!(error = crate::logging::chain(&error), "cannot stop a grain");
+        warn!(error = chain(&error), "cannot stop a grain");
     }
     info!(all, "stopped the grains of this node");
     all

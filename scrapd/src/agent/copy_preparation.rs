@@ -35,11 +35,8 @@ async fn expect_promotions(local: Arc<LocalNode>, shutdown: CancellationToken) {
     loop {
         changes.mark_unchanged();
         let present: BTreeSet<GrainId> = local.consensus.read(|cluster| {
-            let grains = cluster.grains.values();
-            grains
-                .filter(|grain| grain.expects_promotion_on(local.me))
-                .map(|grain| grain.id)
-                .collect()
+            let grains = cluster.grains.values().filter(|it| it.expects_promotion_on(local.me));
+            grains.map(|grain| grain.id).collect()
         });
         for &grain in present.symmetric_difference(&expected) {
             let changed = local.host.datasets.expect_promotion(grain, present.contains(&grain));

@@ -180,10 +180,7 @@ async fn measure_for_gate(local: &Arc<LocalNode>, grain: GrainId) -> ActionResul
 }
 
 fn grain_dataset_options(local: &LocalNode, grain: GrainId) -> DatasetOptions {
-    local.consensus.read(|cluster| {
-        let grain = cluster.grains.get(&grain);
-        grain.map(dataset_options).unwrap_or_default()
-    })
+    local.consensus.read(|it| it.grains.get(&grain).map(dataset_options)).unwrap_or_default()
 }
 
 async fn create_dataset(local: &LocalNode, grain: GrainId, epoch: Epoch) -> ActionResult {

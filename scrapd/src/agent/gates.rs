@@ -161,12 +161,8 @@ async fn open_queue(local: &LocalNode) -> Result<(), String> {
             format!("cannot hold packets, because its kernel has no free NFQUEUE: {error}")
         })?;
     }
-    local
-        .host
-        .net
-        .add_queue_rules()
-        .await
-        .map_err(|error| format!("cannot hold packets: {}", chain(&error)))
+    let added = local.host.net.add_queue_rules().await;
+    added.map_err(|error| format!("cannot hold packets: {}", chain(&error)))
 }
 
 /// Begins to watch the writes of a running grain. Until then, each of its answers waits for a round.

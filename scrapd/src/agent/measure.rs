@@ -52,9 +52,7 @@ pub(super) async fn list_runs(local: Arc<LocalNode>) {
                 }
             }
         }
-        Err(error) => {
-            warn!(error = chain(&error), "cannot list the running grains")
-        }
+        Err(error) => warn!(error = chain(&error), "cannot list the running grains"),
     }
 }
 
@@ -84,8 +82,7 @@ fn apply_listing(
         let run = state.facts.runs.get(&grain)?;
         let (has_ended, out_of_memory) =
             (!run.alive || run.exits > exits, run.oom_kills > oom_kills);
-        let is_expected =
-            !run.alive && state.node_restarts.stops.get(&grain) == Some(&StopReason::LeaseEnds);
+        let is_expected = !run.alive && has_expired(grain);
         let what = match (has_ended, run.alive) {
             (false, _) if out_of_memory => "the kernel killed a process for too much memory",
             (false, _) => return None,
@@ -95,12 +92,8 @@ fn apply_listing(
         };
         let exit = has_ended
             .then(|| run.last_exit.clone().unwrap_or_else(|| "unknown exit status".to_owned()));
-        Some(End {
-            crash: Crash { grain, exit, out_of_memory },
-            what,
-            is_unstable: run.unstable,
-            is_expected,
-        })
+        let crash = Crash { grain, exit, out_of_memory };
+        Some(End { crash, what, is_unstable: run.unstable, is_expected })
     });
     ended.collect()
 }
@@ -116,9 +109,7 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
     updates.push(Update::Pool(pool.clone()));
     match node_usage(&local, &pool).await {
         Ok(reading) => updates.push(Update::Node(reading)),
-        Err(error) => {
-            debug!(error = chain(error.as_ref()), "cannot measure this node")
-        }
+        Err(error) => debug!(error = chain(error.as_ref()), "cannot measure this node"),
     }
     local.agent.with(|state| updates.into_iter().for_each(|update| state.apply_update(update)));
     host_alerts::report_pool(&local, &pool).await;
@@ -136,10 +127,7 @@ pub(super) async fn watch_space(local: Arc<LocalNode>, shutdown: CancellationTok
             rest = (began.elapsed() * SPACE_REST_FACTOR).min(STORAGE_TIMEOUT);
             space
         };
-        let space = tokio::select! {
-            space = reading => space,
-            () = shutdown.cancelled() => return,
-        };
+        let Some(space) = shutdown.run_until_cancelled(reading).await else { return };
         // `read_pool` reports storage that does not answer.
         let Ok(space) = space else { continue };
         let used = used_space(&local, space);

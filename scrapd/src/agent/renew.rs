@@ -129,10 +129,8 @@ async fn renew_until_shutdown(renewer: &Renewer, shutdown: &CancellationToken) {
             continue;
         }
         let timing = local.consensus.read(|cluster| cluster.timing());
-        let verdict = tokio::select! {
-            verdict = renew_once(renewer, boot, timing, &mut last_report) => verdict,
-            () = shutdown.cancelled() => return,
-        };
+        let renewal = renew_once(renewer, boot, timing, &mut last_report);
+        let Some(verdict) = shutdown.run_until_cancelled(renewal).await else { return };
         match verdict {
             Some(RenewalStatus::Granted) | None => (),
             Some(RenewalStatus::Suspected | RenewalStatus::Unregistered) => {
@@ -332,15 +330,8 @@ async fn send_renewal(
         Ok(answer) => Some(answer),
         // The leader rejects the renewals of a removed node without reading them.
         Err(PeerError::Removed(_)) => {
-            let (verdict, wants_full) = (RenewalStatus::Removed, false);
-            Some(RenewalAnswer {
-                sent,
-                verdict,
-                index: 0,
-                wants_full,
-                confirmed: BTreeMap::new(),
-                silence: None,
-            })
+            let (verdict, confirmed, silence) = (RenewalStatus::Removed, BTreeMap::new(), None);
+            Some(RenewalAnswer { sent, verdict, index: 0, wants_full: false, confirmed, silence })
         }
         Err(error) => {
             tracing::debug!(error = chain(&error), "renewal not answered");

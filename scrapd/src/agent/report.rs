@@ -188,11 +188,9 @@ fn copy_report(
     let newest = data.snapshots.last();
     let up_to_date = common.is_some() && common == newest;
     let dirty = data.dirty.map_or(Bytes(0), |dirty| dirty.bytes);
-    let behind = if up_to_date {
-        0
-    } else {
-        stream.behind.0.max(size_of_full_stream(data, common.is_some()))
-    };
+    // Without a common snapshot, all data is sent.
+    let full_stream = if common.is_some() { 0 } else { data.used.0 };
+    let behind = if up_to_date { 0 } else { stream.behind.0.max(full_stream) };
     let failed = state.facts.failed.get(&ActionLock::Copy(grain, node));
     CopyReport {
         common: common.map(|common| common.guid),
@@ -208,18 +206,10 @@ fn copy_report(
     }
 }
 
-/// Returns the size of all data if the copy has no common snapshot, because then everything is sent.
-fn size_of_full_stream(data: &DataFacts, has_common_snapshot: bool) -> u64 {
-    if has_common_snapshot { 0 } else { data.used.0 }
-}
-
 /// Returns the time until which the copy contains all writes: the creation of the newest common snapshot, or the last
 /// measurement that found no writes after it.
 fn current_to(grain: GrainId, common: &Snapshot, state: &AgentState) -> Timestamp {
-    state
-        .clean_since
-        .get(&grain)
-        .map_or(common.created, |clean_since| clean_since.current_to(common))
+    state.clean_since.get(&grain).map_or(common.created, |clean| clean.current_to(common))
 }
 
 #[cfg(test)]

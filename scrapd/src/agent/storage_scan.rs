@@ -23,6 +23,7 @@ use crate::local::agent_state::update::Update;
 use crate::local::datasets::orphan_facts;
 use crate::local::datasets::rescan::{ChangedBy, guids, may_change_dataset, rescan_dataset};
 use crate::local::host_alerts::report_problem;
+use crate::logging::chain;
 
 /// Pause between two scans. Each scan lists the whole pool once.
 const EVERY: Duration = Duration::from_secs(30);
@@ -107,7 +108,7 @@ async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
     let list = match local.host.datasets.list().await {
         Ok(list) => list,
         Err(error) => {
-            warn!(error = crate::logging::chain(&error), "cannot list the datasets of this node");
+            warn!(error = chain(&error), "cannot list the datasets of this node");
             return Vec::new();
         }
     };
@@ -117,7 +118,7 @@ async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
             report_child_datasets(local, &others.children).await;
         }
         Err(error) => {
-            warn!(error = crate::logging::chain(&error), "cannot list the child datasets of grains")
+            warn!(error = chain(&error), "cannot list the child datasets of grains")
         }
     }
     record_sizes(local, &list).await;
@@ -139,9 +140,7 @@ async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
                 }
                 local.agent.update(vec![Update::Template(template, sealed)]);
             }
-            Err(error) => {
-                debug!(%template, error = crate::logging::chain(&error), "cannot read the template");
-            }
+            Err(error) => debug!(%template, error = chain(&error), "cannot read the template"),
         }
         drop(lock);
     }
@@ -178,7 +177,7 @@ async fn measure(local: Arc<LocalNode>, orphans: Vec<((GrainId, Epoch), Dataset)
             Ok(Some(facts)) => local.agent.update(vec![Update::Measured(grain, epoch, facts)]),
             Ok(None) => (),
             Err(error) => {
-                let error = crate::logging::chain(error.as_ref());
+                let error = chain(error.as_ref());
                 let (grain, error) = (local.grain_name(grain), local.with_names(&error));
                 warn!(grain, %epoch, error, "an orphan could not be measured");
             }
@@ -217,12 +216,6 @@ fn changed_templates(state: &AgentState, list: &[Dataset]) -> Vec<TemplateId> {
     all.into_iter().filter(|template| believed.get(template) != listed.get(template)).collect()
 }
 
-/// The same with the bookmarks.
-fn known_bases(state: &AgentState, grain: GrainId) -> Option<[BTreeSet<Guid>; 2]> {
-    let data = state.facts.data.get(&grain)?;
-    Some(bases(&data.snapshots, &data.bookmarks))
-}
-
 /// Returns everything that can be the start of a stream.
 fn bases(snapshots: &[Snapshot], bookmarks: &[Snapshot]) -> [BTreeSet<Guid>; 2] {
     [guids(snapshots), guids(bookmarks)]
@@ -241,7 +234,8 @@ fn changed_grains(state: &AgentState, list: &[Dataset]) -> Vec<GrainId> {
     let grains: BTreeSet<GrainId> = state.facts.data.keys().chain(listed.keys()).copied().collect();
     let differs = |grain: &GrainId| {
         let works = state.facts.busy.iter().any(|lock| may_change_dataset(lock, *grain));
-        known_bases(state, *grain).as_ref() != listed.get(grain) && !works
+        let known = state.facts.data.get(grain).map(|it| bases(&it.snapshots, &it.bookmarks));
+        known.as_ref() != listed.get(grain) && !works
     };
     grains.into_iter().filter(differs).collect()
 }

@@ -24,10 +24,8 @@ use crate::logging::{BoxError, chain};
 
 pub(super) async fn pause(local: &Arc<LocalNode>, grain: GrainId, grace: Span) -> ActionResult {
     let paused = async {
-        let mut next = local
-            .consensus
-            .read(|cluster| cluster.grains.get(&grain).cloned())
-            .ok_or("it was removed")?;
+        let next = local.consensus.read(|cluster| cluster.grains.get(&grain).cloned());
+        let mut next = next.ok_or("it was removed")?;
         let pending = next.app.pending.take().ok_or("the update has ended")?;
         next.spec = pending.version.applied_to(next.spec);
         apps::stage_next(local, &next, &shared::attach(local, &next).await?.devices).await?;
@@ -54,13 +52,8 @@ pub(super) async fn resume(local: &Arc<LocalNode>, grain: GrainId, grace: Span) 
         apps::stage_again(local, &desired, &shared::attach(local, &desired).await?.devices).await?;
         before_start(local, grain).await?;
         local.host.runtime.thaw(grain).await?;
-        request(
-            local,
-            grain,
-            "resume",
-            desired.spec.health.as_ref().map_or(grace, |it| it.grace).max(grace),
-        )
-        .await?;
+        let limit = desired.spec.health.as_ref().map_or(grace, |it| it.grace).max(grace);
+        request(local, grain, "resume", limit).await?;
         app::remove_next_plan(&local.host.apps.folder(grain))?;
         tracing::info!(grain = desired.name.as_str(), "grain resumed");
         Ok(Update::Resumed(grain))
@@ -90,12 +83,8 @@ async fn or_stop(
     match result {
         Ok(update) => Ok(vec![update]),
         Err(error) => {
-            let why = chain(error.as_ref());
-            tracing::info!(
-                grain = local.grain_name(grain),
-                why,
-                "the update restarts all services"
-            );
+            let (name, why) = (local.grain_name(grain), chain(error.as_ref()));
+            tracing::info!(grain = name, why, "the update restarts all services");
             run::stop(local, grain, grace, StopReason::Restarts).await
         }
     }
