@@ -39,14 +39,13 @@ pub(super) async fn confirm_rounds(
 }
 
 async fn confirm(raft: &Raft) -> Result<u64, NotLeader> {
-    let not_leader = NotLeader { leader: None };
     match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
         Ok(read) => Ok(read.index()),
         Err(RaftError::APIError(error)) => {
             let leader = openraft::TryAsRef::try_as_ref(&error)
                 .and_then(|forward: &openraft::errors::ForwardToLeader<_>| forward.leader_id);
-            Err(leader.map_or(not_leader, |leader| NotLeader { leader: Some(NodeId(leader)) }))
+            Err(NotLeader { leader: leader.map(NodeId) })
         }
-        Err(RaftError::Fatal(_)) => Err(not_leader),
+        Err(RaftError::Fatal(_)) => Err(NotLeader { leader: None }),
     }
 }

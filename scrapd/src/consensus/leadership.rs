@@ -4,7 +4,7 @@
 //! itself as lost if no majority has answered for this time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -89,10 +89,7 @@ impl Consensus {
         if metrics.current_leader == Some(metrics.id) {
             return self.inner.quorum_age(&metrics).map(to_span);
         }
-        match self.inner.caught_up_at.load(Ordering::Relaxed) {
-            0 => None,
-            last_contact => Some(clock::boot_time().since(BootTime(last_contact))),
-        }
+        time_since(&self.inner.caught_up_at)
     }
 
     /// Transfers leadership to the voter `to`, or to the one with the newest log. Does nothing if this node does not
@@ -226,13 +223,7 @@ impl ConsensusInner {
         if metrics.current_leader == Some(metrics.id) {
             return self.quorum_age(metrics);
         }
-        match self.last_leader_message.load(Ordering::Relaxed) {
-            0 => None,
-            last_message => {
-                let silence = clock::boot_time().since(BootTime(last_message));
-                Some(Duration::from_millis(silence.ms()))
-            }
-        }
+        time_since(&self.last_leader_message).map(|silence| Duration::from_millis(silence.ms()))
     }
 
     /// Returns whether the leader has sent no message for longer than an election takes.
@@ -262,6 +253,12 @@ fn most_advanced_voter(metrics: &Metrics) -> Option<u64> {
         .voter_ids()
         .filter(|voter| *voter != metrics.id)
         .max_by_key(|voter| replication.get(voter).cloned().flatten().map(|matched| matched.index))
+}
+
+/// Returns the time since a recorded boot time, or `None` if none is recorded.
+fn time_since(recorded: &AtomicU64) -> Option<Span> {
+    let at = recorded.load(Ordering::Relaxed);
+    (at != 0).then(|| clock::boot_time().since(BootTime(at)))
 }
 
 fn to_span(duration: Duration) -> Span {

@@ -95,12 +95,11 @@ impl RaftLog {
     /// Returns an error if it is damaged or belongs to another node, or if SQLite fails.
     pub(crate) async fn open(path: &Path, owner: &Owner) -> Result<(Self, LogFacts), StoreError> {
         let (db, stored) = LogDb::open(path, owner, TAIL).await?;
-        let purged: Option<LogId> = decode(path, "metadata `purged`", stored.purged.as_deref())?;
+        let purged: Option<LogId> = decode(path, "purged", stored.purged.as_deref())?;
         let expected = purged.map_or(0, |purged| purged.index + 1);
-        if stored.first.is_some_and(|first| first != expected) {
+        if let Some(first) = stored.first.filter(|first| *first != expected) {
             let what = format!(
-                "the log should begin with entry {expected}, but begins with entry {}",
-                stored.first.unwrap_or_default()
+                "the log should begin with entry {expected}, but begins with entry {first}"
             );
             return Err(StoreError::Damaged { path: path.to_owned(), what });
         }
@@ -108,13 +107,9 @@ impl RaftLog {
             entries: BTreeMap::new(),
             bytes: 0,
             durable: 0,
-            vote: decode(path, "metadata `vote`", stored.vote.as_deref())?,
-            committed: decode::<Option<LogId>>(
-                path,
-                "metadata `committed`",
-                stored.committed.as_deref(),
-            )?
-            .flatten(),
+            vote: decode(path, "vote", stored.vote.as_deref())?,
+            committed: decode::<Option<_>>(path, "committed", stored.committed.as_deref())?
+                .flatten(),
             committed_unsaved: false,
             committed_pace: Pace::new(),
             purged,
@@ -206,11 +201,8 @@ impl RaftLog {
         }
         let old = self.db.read(from, to.min(first), bytes).await.map_err(io::Error::other)?;
         let size: usize = old.iter().map(|row| row.body.len()).sum();
-        let mut entries: Vec<LogEntry> = old
-            .iter()
-            .map(|row| parse(&self.path, row))
-            .collect::<Result<_, _>>()
-            .map_err(io::Error::other)?;
+        let parsed = old.iter().map(|row| parse(&self.path, row).map_err(io::Error::other));
+        let mut entries = parsed.collect::<io::Result<Vec<_>>>()?;
         // Only if the entries from the disk reach up to those in memory. The result may be short, but must not have a
         // gap.
         let complete = entries.last().is_none_or(|last| last.log_id().index + 1 == first);
@@ -223,23 +215,20 @@ impl RaftLog {
 
 fn decode<T: DeserializeOwned>(
     path: &Path,
-    part: &str,
+    name: &str,
     body: Option<&[u8]>,
 ) -> Result<Option<T>, StoreError> {
     let parsed = body.map(serde_json::from_slice).transpose();
-    parsed.map_err(|error| StoreError::damaged(path, format!("{part}: {error}")))
+    parsed.map_err(|error| StoreError::damaged(path, format!("metadata `{name}`: {error}")))
 }
 
 fn parse(path: &Path, row: &LogRow) -> Result<LogEntry, StoreError> {
     let damaged = |what| StoreError::Damaged { path: path.to_owned(), what };
     let entry: LogEntry = serde_json::from_slice(&row.body)
         .map_err(|error| damaged(format!("entry {}: {error}", row.index)))?;
-    if entry.log_id().index != row.index {
-        return Err(damaged(format!(
-            "entry {} contains the index {}",
-            row.index,
-            entry.log_id().index
-        )));
+    let index = entry.log_id().index;
+    if index != row.index {
+        return Err(damaged(format!("entry {} contains the index {index}", row.index)));
     }
     Ok(entry)
 }

@@ -348,11 +348,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder {
-            dir: self.dir.clone(),
-            db: self.db.clone(),
-            published: Arc::clone(&self.published),
-        }
+        Builder { dir: self.dir.clone(), db: self.db(), published: self.published() }
     }
 
     async fn install_snapshot(

@@ -400,12 +400,8 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> RaftResult<AppendResult<Types>> {
         let question = messages::AppendRequest::from(question);
         let answer: messages::AppendResponse = self.call(wire::APPEND, &question).await?;
-        answer.into_result(question.range()).ok_or_else(|| {
-            Unreachable::new(&io::Error::other(
-                "the node reports a conflict before the first entry",
-            ))
-            .into()
-        })
+        let conflict = || io::Error::other("the node reports a conflict before the first entry");
+        answer.into_result(question.range()).ok_or_else(|| Unreachable::new(&conflict()).into())
     }
 
     fn stream_append<'s, S>(

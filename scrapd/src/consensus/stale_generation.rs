@@ -12,10 +12,7 @@ use super::wire;
 /// Calls the nodes that were left behind, repeatedly while this node runs. One of them may have been recovered
 /// separately, and neither cluster would call the other one otherwise.
 pub(super) async fn notify_stale_nodes(inner: Weak<ConsensusInner>) {
-    loop {
-        let Some(pause) = inner.upgrade().map(|inner| inner.settings.timers.silence()) else {
-            return;
-        };
+    while let Some(pause) = inner.upgrade().map(|inner| inner.settings.timers.silence()) {
         clock::sleep_aligned(pause).await;
         let Some(peers) = inner.upgrade().map(|inner| inner.peers.clone()) else { return };
         join_all(peers.stale_nodes().into_iter().map(|node| peers.hello(node))).await;

@@ -17,8 +17,7 @@ use super::handle::ConsensusInner;
 /// Watches the leader until the consensus is closed.
 pub(super) async fn watch_leader(inner: Weak<ConsensusInner>) {
     let mut gone = None;
-    loop {
-        let Some(inner) = inner.upgrade() else { return };
+    while let Some(inner) = inner.upgrade() {
         let pause = check_leader(&inner, &mut gone).await;
         drop(inner);
         tokio::time::sleep(pause).await;

@@ -21,12 +21,8 @@ pub(crate) fn row_hash(kind: &str, id: &str, body: &[u8]) -> RowHash {
 }
 
 /// Converts a row hash to the numbers that are added.
-fn to_lanes(row: &RowHash) -> [u64; 4] {
-    let mut lanes = [0; 4];
-    for (lane, bytes) in lanes.iter_mut().zip(row.chunks_exact(8)) {
-        *lane = bytes.iter().rev().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
-    }
-    lanes
+fn to_lanes(row: &RowHash) -> impl Iterator<Item = u64> {
+    row.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }
 
 impl RowHashSum {

@@ -297,14 +297,9 @@ async fn write_rows(
     let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await?;
     let (present, removed): (Vec<_>, Vec<_>) = rows.iter().partition(|(_, body)| body.is_some());
     let insert = "INSERT OR REPLACE INTO object (kind, id, body) ";
-    batch::execute_with_rows(
-        &mut transaction,
-        (insert, ""),
-        &present,
-        |mut values, (name, body)| {
-            values.push_bind(name.kind).push_bind(name.id.as_str()).push_bind(body.as_deref());
-        },
-    )
+    batch::execute_with_rows(&mut transaction, (insert, ""), &present, |mut row, (name, body)| {
+        row.push_bind(name.kind).push_bind(name.id.as_str()).push_bind(body.as_deref());
+    })
     .await?;
     // `IN (VALUES …)` would read the whole table. This form uses the index.
     let delete = ("WITH gone AS (", ") DELETE FROM object WHERE (kind, id) IN gone");
