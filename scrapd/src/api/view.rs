@@ -12,7 +12,7 @@ mod records;
 
 pub(crate) use cluster::cluster;
 pub(crate) use grain::{grain, grain_manifest, volume};
-pub(crate) use node::{node, node_manifest};
+pub(crate) use node::node;
 pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};
 pub(crate) use quorum::{MembershipProgress, quorum};

@@ -191,21 +191,12 @@ fn updates(grain: &Grain) -> Option<UpdatesView> {
     for earlier in &grain.app.earlier {
         let snapshots: Vec<_> = earlier.snapshots(&grain.snapshots).collect();
         for (service, it) in earlier.version.services.iter().filter(|_| !snapshots.is_empty()) {
-            match kept_images
-                .iter_mut()
-                .find(|kept| (&kept.service, &kept.digest) == (service, &it.digest))
-            {
-                Some(kept) => kept.snapshots.extend(&snapshots),
-                None => {
-                    let (service, image, digest) =
-                        (service.clone(), it.image.clone(), it.digest.clone());
-                    kept_images.push(KeptImageView {
-                        service,
-                        image,
-                        digest,
-                        snapshots: snapshots.clone(),
-                    });
-                }
+            let (service, image, digest) = (service.clone(), it.image.clone(), it.digest.clone());
+            let new = KeptImageView { service, image, digest, snapshots: snapshots.clone() };
+            let is_same = |it: &KeptImageView| it.service == new.service && it.digest == new.digest;
+            match kept_images.iter_mut().find(|it| is_same(it)) {
+                Some(kept) => kept.snapshots.extend(new.snapshots),
+                None => kept_images.push(new),
             }
         }
     }

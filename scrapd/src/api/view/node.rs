@@ -1,14 +1,12 @@
 //! The view of a node. Pure.
 
-use std::collections::BTreeMap;
-
 use scrap_decide::explain::health::{ViewInput, node_device_views, node_state, shutdown_waits_for};
 use scrap_decide::placement::loads;
-use scrap_decide::state::cluster::Node;
+use scrap_decide::state::cluster::{Grain, Node};
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView};
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{Name, NodeId};
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestKind, Metadata};
+use scrap_schema::manifest::API_VERSION;
 use scrap_schema::unit::Span;
 
 /// Returns the view of a node.
@@ -24,19 +22,6 @@ pub(crate) fn node(input: &ViewInput<'_>, node: &Node) -> NodeView {
         },
         spec: node.spec.clone(),
         status: status(input, node),
-    }
-}
-
-/// Returns the manifest of a node.
-pub(crate) fn node_manifest(node: &Node) -> Manifest {
-    Manifest {
-        metadata: Metadata {
-            name: node.name.clone(),
-            labels: node.labels.clone(),
-            annotations: BTreeMap::new(),
-        },
-        kind: ManifestKind::Node(node.spec.clone()),
-        line: 1,
     }
 }
 
@@ -69,12 +54,12 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         draining: node.drain.is_some(),
         battery: node.battery,
         shutdown_waits_for: shutdown_waits_for(input, node),
-        grains: owned(input, node.id, false),
-        volumes: owned(input, node.id, true),
+        grains: names(input, |it| it.owner == Some(node.id) && !it.is_volume()),
+        volumes: names(input, |it| it.owner == Some(node.id) && it.is_volume()),
         devices: node_device_views(input.cluster, node),
         directories: node.offer.directories.iter().cloned().collect(),
         cannot_write_volumes: node.offer.lacks_idmap.as_ref().map(|why| format!("it {why}")),
-        copies: replicated_grains(input, node.id),
+        copies: names(input, |it| it.receives(node.id)),
     }
 }
 
@@ -90,21 +75,10 @@ pub(super) fn raft(input: &ViewInput<'_>, node: NodeId) -> &'static str {
     }
 }
 
-/// Returns the grains or the volumes of a node.
-fn owned(input: &ViewInput<'_>, node: NodeId, volumes: bool) -> Vec<Name> {
-    let grains = input.cluster.grains.values().filter(|it| it.is_volume() == volumes);
-    let owned = grains.filter(|grain| grain.owner == Some(node) && grain.trashed_until.is_none());
-    sort_names(owned.map(|grain| grain.name.clone()))
-}
-
-fn replicated_grains(input: &ViewInput<'_>, node: NodeId) -> Vec<Name> {
-    let grains = input.cluster.grains.values();
-    let replicated = grains.filter(|grain| grain.trashed_until.is_none() && grain.receives(node));
-    sort_names(replicated.map(|grain| grain.name.clone()))
-}
-
-fn sort_names(names: impl Iterator<Item = Name>) -> Vec<Name> {
-    let mut names: Vec<Name> = names.collect();
+/// Returns the sorted names of some grains outside the trash.
+fn names(input: &ViewInput<'_>, is_wanted: impl Fn(&Grain) -> bool) -> Vec<Name> {
+    let grains = input.cluster.grains.values().filter(|it| it.trashed_until.is_none());
+    let mut names: Vec<_> = grains.filter(|it| is_wanted(it)).map(|it| it.name.clone()).collect();
     names.sort();
     names
 }

@@ -6,7 +6,6 @@ use scrap_decide::leader::Subject;
 use scrap_decide::state::cluster::Grain;
 use scrap_decide::state::rules::cancellable;
 use scrap_schema::api::{OperationView, PhaseView, Progress, WaitingView};
-use scrap_schema::node::CopyReport;
 use scrap_schema::operation::{Operation, Phase, Work};
 
 use super::blocked::blocked;
@@ -90,10 +89,9 @@ fn copy_progress(input: &ViewInput<'_>, grain: &Grain, phase: Phase) -> Option<P
         return Some(text_progress(format!("waiting for the first report of the copy on {name}")));
     };
     let (bytes, total) = copy.sending.unzip();
-    let round = match phase {
-        Phase::Final => "last round".to_owned(),
-        Phase::Prepare | Phase::Warm | Phase::Stop | Phase::Start => round_label(copy),
-        Phase::Move | Phase::Data | Phase::Undo => round_label(copy),
+    let round = match phase == Phase::Final {
+        true => "last round".to_owned(),
+        false => format!("round {}", copy.rounds.saturating_add(1)),
     };
     let text = match (bytes, total) {
         (Some(bytes), Some(total)) => {
@@ -109,8 +107,4 @@ fn copy_progress(input: &ViewInput<'_>, grain: &Grain, phase: Phase) -> Option<P
         rate: Some(copy.rate).filter(|rate| rate.get() > 0),
         expected_downtime_ms: grain.started.map(|_| forecast.total.ms()),
     })
-}
-
-fn round_label(copy: &CopyReport) -> String {
-    format!("round {}", copy.rounds.saturating_add(1))
 }

@@ -13,26 +13,19 @@ pub(crate) fn placement(
     ranking: &Ranking,
     current: Option<NodeId>,
 ) -> PlacementView {
-    let suitable = ranking.fit.iter().filter_map(|candidate| {
+    let view = |id, score, reasons| {
         Some(CandidateView {
-            node: input.node_name(candidate.node)?,
-            score: Some(candidate.score),
-            reasons: score_parts(candidate),
-            current: current == Some(candidate.node),
+            node: input.node_name(id)?,
+            score,
+            reasons,
+            current: current == Some(id),
         })
-    });
-    let mut unsuitable: Vec<_> = ranking
-        .unfit
-        .iter()
-        .filter_map(|(node, reasons)| {
-            Some(CandidateView {
-                node: input.node_name(*node)?,
-                score: None,
-                reasons: unfit_reasons(reasons),
-                current: current == Some(*node),
-            })
-        })
-        .collect();
+    };
+    let suitable =
+        ranking.fit.iter().filter_map(|it| view(it.node, Some(it.score), score_parts(it)));
+    let unsuitable =
+        ranking.unfit.iter().filter_map(|(id, why)| view(*id, None, unfit_reasons(why)));
+    let mut unsuitable: Vec<_> = unsuitable.collect();
     unsuitable.sort_by(|one, other| one.node.cmp(&other.node));
     PlacementView { nodes: suitable.chain(unsuitable).collect() }
 }

@@ -11,7 +11,7 @@ use scrap_schema::access::Role;
 use scrap_schema::api::{ApplyAction, ApplyView, FieldChange, TRASH_KEPT};
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition, Proposal};
 use scrap_schema::id::GrainId;
-use scrap_schema::manifest::{Manifest, ManifestKind};
+use scrap_schema::manifest::{Manifest, ManifestKind, Metadata};
 use scrap_schema::problem::Code;
 use scrap_schema::spec::Labels;
 use serde_json::Value;
@@ -154,10 +154,11 @@ fn restart_causes(before: &Cluster, item: &ApplyItem) -> Vec<String> {
 fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
     let (old, new) = match item {
         ApplyItem::Grain { definition, .. } => {
-            let old = before
-                .grain_named(&definition.name)
-                .map(|grain| json(&view::grain_manifest(grain)));
-            (old, json(&as_manifest(definition)))
+            let old = before.grain_named(&definition.name).map(view::grain_manifest);
+            let GrainDefinition { name, labels, annotations, spec } = definition.clone();
+            let metadata = Metadata { name, labels, annotations };
+            let new = Manifest { metadata, kind: ManifestKind::Grain(spec), line: 1 };
+            (old.as_ref().map(json), json(&new))
         }
         ApplyItem::Policy { name, policy } => {
             let old = before.policies.get(name).map(|state| spec_as_json(&state.policy));
@@ -175,28 +176,16 @@ fn field_changes(before: &Cluster, item: &ApplyItem) -> Vec<FieldChange> {
             (old, spec_as_json(&object.spec))
         }
         ApplyItem::Node { name, labels, spec } => {
-            let old = before.node_named(name).map(|node| json(&view::node_manifest(node)));
-            let mut new = before.node_named(name).map(view::node_manifest);
-            if let Some(new) = &mut new {
-                new.metadata.labels = labels.clone();
-                new.kind = ManifestKind::Node(spec.clone());
-            }
-            (old, new.map_or(Value::Null, |new| json(&new)))
+            let Some(node) = before.node_named(name) else { return Vec::new() };
+            let as_json = |labels: &Labels, spec| {
+                let (name, labels) = (node.name.clone(), labels.clone());
+                let metadata = Metadata { name, labels, annotations: BTreeMap::new() };
+                json(&Manifest { metadata, kind: ManifestKind::Node(spec), line: 1 })
+            };
+            (Some(as_json(&node.labels, node.spec.clone())), as_json(labels, spec.clone()))
         }
     };
     old.map_or_else(Vec::new, |old| differences(&old, &new))
-}
-
-fn as_manifest(definition: &GrainDefinition) -> Manifest {
-    Manifest {
-        metadata: scrap_schema::manifest::Metadata {
-            name: definition.name.clone(),
-            labels: definition.labels.clone(),
-            annotations: definition.annotations.clone(),
-        },
-        kind: ManifestKind::Grain(definition.spec.clone()),
-        line: 1,
-    }
 }
 
 fn json(manifest: &Manifest) -> Value {
