@@ -2,15 +2,15 @@
 
 use std::collections::VecDeque;
 use std::os::unix::process::ExitStatusExt;
-use std::pin::Pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::unfold;
+use futures_util::{FutureExt, StreamExt};
 use scrap_schema::api::ExecEnd;
 use scrap_schema::problem::Code;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -175,16 +175,13 @@ struct PipedProgram {
     program: StreamedProgram,
     out: Option<ChildStdout>,
     err: Option<ChildStderr>,
-    feed: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    feed: Option<BoxFuture<'static, ()>>,
 }
 
 impl PipedProgram {
     fn of(mut child: Child, rest: Bytes, input: BodyDataStream, closing: StreamGuard) -> Self {
         let (out, err) = (child.stdout.take(), child.stderr.take());
-        let feed = child
-            .stdin
-            .take()
-            .map(|stdin| Box::pin(write_input(stdin, rest, input)) as Pin<Box<_>>);
+        let feed = child.stdin.take().map(|stdin| write_input(stdin, rest, input).boxed());
         Self { program: StreamedProgram::new(child, closing), out, err, feed }
     }
 
@@ -206,7 +203,7 @@ impl PipedProgram {
                     Ok(read @ 1..) => self.program.push(STDERR, err_piece.get(..read)),
                     Ok(_) | Err(_) => self.err = None,
                 },
-                () = wait_until_written(&mut self.feed), if self.feed.is_some() => self.feed = None,
+                Some(()) = OptionFuture::from(self.feed.as_mut()) => self.feed = None,
                 _ = self.program.wait_for_exit(false) => if self.program.has_exited() {
                     // A program in the background would wait for the end of its input.
                     self.feed = None;
@@ -225,12 +222,6 @@ pub(crate) async fn read<R: tokio::io::AsyncRead + Unpin>(
     match pipe {
         Some(pipe) => pipe.read(piece).await,
         None => Ok(0),
-    }
-}
-
-async fn wait_until_written(feed: &mut Option<Pin<Box<dyn Future<Output = ()> + Send>>>) {
-    if let Some(feed) = feed {
-        feed.await;
     }
 }
 

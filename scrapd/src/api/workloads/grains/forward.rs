@@ -138,7 +138,8 @@ async fn relay(
         () = read_output((&api, grain), from_program, &output) => return,
         () = write_input(to_program, input) => return,
         () = output.closed() => return,
-        why = wait_for_end(api.clone(), grain, closing) => why,
+        () = closing.cancelled() => closing.end_reason(),
+        () = wait_for_stop(&api, grain) => "the grain has stopped".to_owned(),
     };
     // After an error the connection breaks, so that no client mistakes a part for the whole.
     let _ = output.send(Err(io::Error::other(why))).await;
@@ -153,10 +154,7 @@ async fn read_output(
     loop {
         let read = program.read(&mut piece).await;
         let copied = wait_for_copy(api, grain, false).await;
-        let read = match copied
-            .map_err(|error| io::Error::other(error.problem.detail.clone()))
-            .and(read)
-        {
+        let read = match copied.map_err(|error| io::Error::other(error.problem.detail)).and(read) {
             Ok(0) => return,
             Ok(read) => Ok(Bytes::copy_from_slice(piece.get(..read).unwrap_or_default())),
             Err(error) => Err(error),
@@ -180,14 +178,6 @@ async fn write_input(mut program: OwnedWriteHalf, mut input: BodyDataStream) {
     // This closes only one direction of the connection.
     drop(program);
     pending().await
-}
-
-/// Waits until the client loses access or the grain has stopped, and returns the reason.
-async fn wait_for_end(api: Api, grain: GrainId, closing: StreamGuard) -> String {
-    tokio::select! {
-        () = closing.cancelled() => closing.end_reason(),
-        () = wait_for_stop(&api, grain) => "the grain has stopped".to_owned(),
-    }
 }
 
 /// Waits until the run of a grain has ended. An open connection would keep the network of a stopped container.

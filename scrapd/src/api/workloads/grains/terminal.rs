@@ -64,7 +64,7 @@ pub(crate) fn attach(
     let session = TerminalSession {
         program: StreamedProgram::new(child, closing),
         terminal: Some(terminal),
-        typed: Some(InputFrames { rest: rest.to_vec(), input }),
+        typed: InputFrames { rest: rest.to_vec(), input },
         out: vec![0; PAYLOAD],
     };
     Ok(frames_response(Body::from_stream(unfold(session, |mut session| async move {
@@ -132,7 +132,7 @@ fn first(bytes: &[u8]) -> Result<Option<(TerminalInput, usize)>, ()> {
 struct TerminalSession {
     program: StreamedProgram,
     terminal: Option<Terminal>,
-    typed: Option<InputFrames>,
+    typed: InputFrames,
     out: Vec<u8>,
 }
 
@@ -145,14 +145,13 @@ impl TerminalSession {
                 self.program.finish();
                 break;
             }
-            let types = self.typed.is_some() && !exited;
             tokio::select! {
                 read = read(&mut self.terminal, &mut self.out), if reads => match read {
                     Ok(read @ 1..) => self.program.push(STDOUT, self.out.get(..read)),
                     // A terminal returns an error after its other side was closed.
                     Ok(_) | Err(_) => self.terminal = None,
                 },
-                input = next_input(&mut self.typed), if types => self.handle_input(input).await,
+                input = self.typed.next(), if !exited => self.handle_input(input).await,
                 drained = self.program.wait_for_exit(true) => if drained {
                     self.terminal = None;
                 },
@@ -168,17 +167,9 @@ impl TerminalSession {
             TerminalInput::Input(typed) => drop(terminal.write_all(&typed).await),
             TerminalInput::Resize(window) => drop(terminal.resize(window)),
             TerminalInput::End => {
-                self.typed = None;
                 self.program.end(None, Some("the client has ended the session".to_owned()));
             }
         }
-    }
-}
-
-async fn next_input(typed: &mut Option<InputFrames>) -> TerminalInput {
-    match typed {
-        Some(typed) => typed.next().await,
-        None => TerminalInput::End,
     }
 }
 

@@ -119,15 +119,9 @@ impl CopyProgram {
             }
             ended => {
                 let failure = self.failure(&ended, &messages);
-                Err(
-                    match failure.problem.code == Code::NotFound
-                        && !self.is_app
-                        && self.verb == "copy"
-                    {
-                        true => failure.hint(self.missing_folder_hint()),
-                        false => failure,
-                    },
-                )
+                let lacks_folder =
+                    failure.problem.code == Code::NotFound && !self.is_app && self.verb == "copy";
+                Err(if lacks_folder { failure.hint(self.missing_folder_hint()) } else { failure })
             }
         }
     }
