@@ -3,8 +3,7 @@
 use scrap_schema::api::GrainView;
 use scrap_schema::availability::DowntimeView;
 
-use super::exposition::MetricType::Gauge;
-use super::exposition::{Exposition, sample, seconds};
+use super::exposition::{Exposition, per_grain, seconds};
 
 /// Name, help and value of a metric for each grain.
 type GrainMetric = (&'static str, &'static str, fn(&DowntimeView) -> Option<String>);
@@ -29,10 +28,6 @@ const OF_GRAINS: [GrainMetric; 6] = [
 /// Adds the downtime of these grains in the present month.
 pub(super) fn add(metrics: &mut Exposition, grains: &[GrainView]) {
     for (name, help, value) in OF_GRAINS {
-        let labelled = |grain: &GrainView| {
-            let value = value(grain.status.downtime.as_ref()?)?;
-            Some(sample([("grain", grain.metadata.name.as_str())], value))
-        };
-        metrics.add(name, Gauge, help, grains.iter().filter_map(labelled));
+        metrics.gauge(name, help, per_grain(grains, |it| value(it.downtime.as_ref()?)));
     }
 }

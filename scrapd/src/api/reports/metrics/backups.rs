@@ -5,7 +5,6 @@ use scrap_schema::api::{BackupStatus, GrainView};
 use scrap_schema::backup::Verification;
 use scrap_schema::id::Name;
 
-use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, sample, seconds, unix_time};
 
 /// Name, help and value of a metric for each grain on each of its targets.
@@ -41,14 +40,14 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
         let labelled = |it: &BackupStatus| {
             Some(sample([("grain", it.grain.as_str()), ("target", it.target.as_str())], value(it)?))
         };
-        metrics.add(name, Gauge, help, all.clone().filter_map(labelled));
+        metrics.gauge(name, help, all.clone().filter_map(labelled));
     }
     let targets = input.cluster.targets.iter();
     let failing = targets
         .clone()
         .map(|(name, it)| sample([("target", name.as_str())], u8::from(it.failure.is_some())));
     let help = "1 if the target cannot be pruned, or cannot receive the configuration";
-    metrics.add("scrap_backup_target_failing", Gauge, help, failing);
+    metrics.gauge("scrap_backup_target_failing", help, failing);
     let verified =
         targets.clone().flat_map(|(name, it)| it.verifications.iter().map(move |it| (name, it)));
     let labels = |name: &Name, it: &Verification, value: String| {
@@ -59,10 +58,10 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
         .clone()
         .map(|(name, it)| labels(name, it, u8::from(it.damage.is_some()).to_string()));
     let help = "1 if damaged data were found on the target";
-    metrics.add("scrap_backup_target_damaged", Gauge, help, damaged);
+    metrics.gauge("scrap_backup_target_damaged", help, damaged);
     let times = verified.filter_map(|(name, it)| Some(labels(name, it, unix_time(it.at?))));
     let help = "When the last verification of the target ended";
-    metrics.add("scrap_backup_target_verified_timestamp_seconds", Gauge, help, times);
+    metrics.gauge("scrap_backup_target_verified_timestamp_seconds", help, times);
     let released = targets.filter_map(|(name, target)| {
         let disk = target.disk.as_ref()?;
         Some(sample(
@@ -71,9 +70,9 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
         ))
     });
     let help = "1 if the removable disk can be unplugged";
-    metrics.add("scrap_backup_disk_done", Gauge, help, released);
+    metrics.gauge("scrap_backup_disk_done", help, released);
     let without = backup_summary(input).without_backup;
     let without = without.iter().map(|grain| sample([("grain", grain.as_str())], 1));
     let help = "1 for each grain that has no good backup";
-    metrics.add("scrap_grain_without_backup", Gauge, help, without);
+    metrics.gauge("scrap_grain_without_backup", help, without);
 }

@@ -9,8 +9,7 @@ use scrap_schema::operation::Loss;
 use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
 
-use super::exposition::MetricType::Gauge;
-use super::exposition::{Exposition, Sample, sample, seconds, unix_time};
+use super::exposition::{Exposition, Sample, per_grain, sample, seconds, unix_time};
 use crate::api::view;
 
 /// Adds the metrics of the cluster.
@@ -20,22 +19,22 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     let states =
         states.map(|state| sample([("state", &state.to_string())], u8::from(state == health)));
     let help = "1 for the health of the cluster, as scrapctl status shows it";
-    metrics.add("scrap_cluster_health", Gauge, help, states);
+    metrics.gauge("scrap_cluster_health", help, states);
     let count = |code| reasons.iter().filter(|reason| &reason.code == code).count();
     let codes: BTreeSet<_> = reasons.iter().map(|reason| &reason.code).collect();
     let codes = codes.into_iter().map(|code| sample([("code", &code.to_string())], count(code)));
     let help = "Number of reasons of scrapctl status, by code";
-    metrics.add("scrap_cluster_findings", Gauge, help, codes);
+    metrics.gauge("scrap_cluster_findings", help, codes);
     let nodes = input.cluster.nodes.values();
     let nodes = nodes
         .map(|node| sample([("node", node.name.as_str())], u8::from(input.is_online(node.id))));
-    metrics.add("scrap_node_up", Gauge, "Whether the node renews its lease", nodes);
+    metrics.gauge("scrap_node_up", "Whether the node renews its lease", nodes);
     let nodes = input.cluster.nodes.values();
     let nodes =
         nodes.map(|node| sample([("node", node.name.as_str())], u8::from(node.battery.is_some())));
-    metrics.add("scrap_node_on_battery", Gauge, "Whether the node runs on its battery", nodes);
+    metrics.gauge("scrap_node_on_battery", "Whether the node runs on its battery", nodes);
     let voters = input.raft.voters.iter().filter(|voter| input.is_online(**voter)).count();
-    metrics.add("scrap_raft_voters_up", Gauge, "Number of online voters", [sample([], voters)]);
+    metrics.gauge("scrap_raft_voters_up", "Number of online voters", [sample([], voters)]);
     // The copy of a restore test must not cause alerts.
     let grains = input
         .cluster
@@ -76,26 +75,17 @@ fn add_states(metrics: &mut Exposition, grains: &[&GrainView]) {
             sample(labels, u8::from(state == grain.status.state))
         })
     });
-    metrics.add("scrap_grain_state", Gauge, "1 for the state of the grain", states);
-    let healthy = grains.iter().filter_map(|grain| {
-        let conditions = &grain.status.conditions;
-        let healthy = conditions
-            .iter()
-            .find(|condition| condition.r#type == ConditionType::Healthy)?
-            .status?;
-        Some(sample([("grain", grain.metadata.name.as_str())], u8::from(healthy)))
+    metrics.gauge("scrap_grain_state", "1 for the state of the grain", states);
+    let healthy = per_grain(grains.iter().copied(), |status| {
+        let healthy = status.conditions.iter().find(|it| it.r#type == ConditionType::Healthy)?;
+        healthy.status.map(u8::from)
     });
-    metrics.add("scrap_grain_healthy", Gauge, "Whether the health checks succeed", healthy);
-    let undone = grains.iter().filter_map(|grain| {
-        let is_undone = grain.status.updates.as_ref()?.undone.is_some();
-        Some(sample([("grain", grain.metadata.name.as_str())], u8::from(is_undone)))
+    metrics.gauge("scrap_grain_healthy", "Whether the health checks succeed", healthy);
+    let undone = per_grain(grains.iter().copied(), |it| {
+        Some(u8::from(it.updates.as_ref()?.undone.is_some()))
     });
-    metrics.add(
-        "scrap_grain_update_undone",
-        Gauge,
-        "Whether the last update has failed and was undone",
-        undone,
-    );
+    let help = "Whether the last update has failed and was undone";
+    metrics.gauge("scrap_grain_update_undone", help, undone);
 }
 
 fn add_copies(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[GrainView]) {
@@ -112,15 +102,11 @@ fn add_copies(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[GrainVi
     };
     let complete_until =
         |copy: &CopyView| copy.lag_ms.map(|lag| unix_time(input.now.wall - Span::from_ms(lag)));
-    metrics.add(
-        "scrap_replica_last_snapshot_timestamp_seconds",
-        Gauge,
-        "The copy contains everything that was written before this time",
-        copies(&complete_until),
-    );
+    let help = "The copy contains everything that was written before this time";
+    metrics.gauge("scrap_replica_last_snapshot_timestamp_seconds", help, copies(&complete_until));
     let pending = |copy: &CopyView| copy.pending.map(|pending| pending.0.to_string());
     let help = "Data that the copy lacks";
-    metrics.add("scrap_replica_pending_bytes", Gauge, help, copies(&pending));
+    metrics.gauge("scrap_replica_pending_bytes", help, copies(&pending));
     let limits = |value: fn(&Policy) -> Span| -> Vec<Sample> {
         let grains = input.cluster.grains.values().filter(|grain| grain.trashed_until.is_none());
         let limit = grains.map(|grain| {
@@ -131,10 +117,10 @@ fn add_copies(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[GrainVi
     };
     let help = "Age from which on a copy is too old";
     let alert_after = limits(|policy| policy.replicate.alert_after);
-    metrics.add("scrap_policy_alert_after_seconds", Gauge, help, alert_after);
+    metrics.gauge("scrap_policy_alert_after_seconds", help, alert_after);
     let help = "Maximum loss of an automatic failover";
     let max_loss = limits(|policy| policy.failover.max_data_loss);
-    metrics.add("scrap_policy_max_data_loss_seconds", Gauge, help, max_loss);
+    metrics.gauge("scrap_policy_max_data_loss_seconds", help, max_loss);
 }
 
 fn add_blocked_failovers(metrics: &mut Exposition, input: &ViewInput<'_>) {
@@ -143,21 +129,17 @@ fn add_blocked_failovers(metrics: &mut Exposition, input: &ViewInput<'_>) {
         Some(sample([("grain", grain.name.as_str()), ("reason", reason)], 1))
     });
     let help = "1 if the grain is down and its failover needs an operator";
-    metrics.add("scrap_failovers_blocked", Gauge, help, blocked);
+    metrics.gauge("scrap_failovers_blocked", help, blocked);
 }
 
 fn add_failovers(metrics: &mut Exposition, grains: &[GrainView]) {
-    let last = |value: fn(&FailoverView) -> String| -> Vec<Sample> {
-        let of_grain = |grain: &GrainView| {
-            let failover = grain.status.last_failover.as_ref()?;
-            Some(sample([("grain", grain.metadata.name.as_str())], value(failover)))
-        };
-        grains.iter().filter_map(of_grain).collect()
+    let last = |value: fn(&FailoverView) -> String| {
+        per_grain(grains, |it| it.last_failover.as_ref().map(value))
     };
     let at = last(|failover| unix_time(failover.at));
     let help = "When the last failover of the grain happened";
-    metrics.add("scrap_failover_last_timestamp_seconds", Gauge, help, at);
+    metrics.gauge("scrap_failover_last_timestamp_seconds", help, at);
     let loss = last(|failover| seconds(failover.loss.as_ref().map_or(0, Loss::acknowledged_ms)));
     let help = "Upper limit of what the last failover of the grain has lost";
-    metrics.add("scrap_failover_data_loss_seconds", Gauge, help, loss);
+    metrics.gauge("scrap_failover_data_loss_seconds", help, loss);
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use scrap_schema::api::{GrainStatus, GrainView};
 use scrap_schema::time::Timestamp;
 
 use crate::consensus::statistics::Histogram;
@@ -27,6 +28,16 @@ pub(super) fn sample<const N: usize>(labels: [(&str, &str); N], value: impl Disp
     let labels = labels.map(|(key, value)| format!("{key}=\"{value}\"")).join(",");
     let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
     Sample { labels, value: value.to_string() }
+}
+
+/// Creates a sample for each grain that has a value.
+pub(super) fn per_grain<'a, V: Display>(
+    grains: impl IntoIterator<Item = &'a GrainView>,
+    value: impl Fn(&GrainStatus) -> Option<V>,
+) -> Vec<Sample> {
+    let of =
+        |it: &GrainView| Some(sample([("grain", it.metadata.name.as_str())], value(&it.status)?));
+    grains.into_iter().filter_map(of).collect()
 }
 
 /// Returns a time span in seconds.
@@ -66,6 +77,11 @@ impl Exposition {
         for Sample { labels, value } in samples {
             self.text.push_str(&format!("{name}{labels} {value}\n"));
         }
+    }
+
+    /// Adds a gauge with all its samples.
+    pub(super) fn gauge(&mut self, name: &str, help: &str, all: impl IntoIterator<Item = Sample>) {
+        self.add(name, MetricType::Gauge, help, all);
     }
 
     /// Adds a distribution of durations.

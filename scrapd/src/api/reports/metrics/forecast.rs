@@ -2,7 +2,6 @@
 
 use scrap_decide::explain::forecast::Forecast;
 
-use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, sample};
 
 /// Adds the metrics of the forecasts.
@@ -14,7 +13,7 @@ pub(super) fn add(metrics: &mut Exposition, forecasts: &[Forecast]) {
         })
     };
     let help = "Grains that would not run again automatically if this node or zone were lost";
-    metrics.add("scrap_forecast_grains_down", Gauge, help, samples(Forecast::grains_down));
+    metrics.gauge("scrap_forecast_grains_down", help, samples(Forecast::grains_down));
     let help = "Grains whose policy would be broken if this node or zone were lost";
-    metrics.add("scrap_forecast_broken_policies", Gauge, help, samples(Forecast::broken_policies));
+    metrics.gauge("scrap_forecast_broken_policies", help, samples(Forecast::broken_policies));
 }

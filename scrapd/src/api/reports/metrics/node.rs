@@ -25,7 +25,7 @@ struct RunningGrain {
 /// Adds the metrics of this node. `name` is its present name.
 pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon, name: &str) {
     let version = [("version", env!("CARGO_PKG_VERSION"))];
-    metrics.add("scrap_build_info", Gauge, "Version of the daemon", [sample(version, 1)]);
+    metrics.gauge("scrap_build_info", "Version of the daemon", [sample(version, 1)]);
     add_raft(metrics, daemon);
     add_statistics(metrics, daemon);
     add_copies(metrics, daemon);
@@ -88,7 +88,7 @@ fn add_copies(metrics: &mut Exposition, daemon: &Daemon) {
         })
     });
     let help = "When the owner last updated or checked the copy";
-    metrics.add("scrap_replica_last_success_timestamp_seconds", Gauge, help, contacts);
+    metrics.gauge("scrap_replica_last_success_timestamp_seconds", help, contacts);
 }
 
 fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
@@ -103,16 +103,16 @@ fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
         let word = state.to_string();
         sample([("node", node), ("state", word.as_str())], u8::from(state == pool.state))
     });
-    metrics.add("scrap_pool_health", Gauge, "1 for the state of the storage", states);
+    metrics.gauge("scrap_pool_health", "1 for the state of the storage", states);
     let size = pool.used.0.saturating_add(pool.free.0);
     let mut add =
-        |name, help, value: u64| metrics.add(name, Gauge, help, [sample([("node", node)], value)]);
+        |name, help, value: u64| metrics.gauge(name, help, [sample([("node", node)], value)]);
     add("scrap_pool_size_bytes", "Used and free space of the storage", size);
     add("scrap_pool_free_bytes", "Free space of the storage", pool.free.0);
     add("scrap_pool_errors", "Data errors that are not repaired", pool.errors);
     let scrubbed = pool.scrubbed.map(|at| sample([("node", node)], unix_time(at)));
     let help = "When the last complete scrub ended";
-    metrics.add("scrap_pool_last_scrub_timestamp_seconds", Gauge, help, scrubbed);
+    metrics.gauge("scrap_pool_last_scrub_timestamp_seconds", help, scrubbed);
 }
 
 fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {
@@ -140,28 +140,19 @@ fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {
 }
 
 fn add_grains(metrics: &mut Exposition, node: &str, grains: &[RunningGrain]) {
-    let mut add = |name, of, help, value: fn(&RunningGrain) -> String| {
-        let samples = grains
-            .iter()
-            .map(|grain| sample([("grain", grain.name.as_str()), ("node", node)], value(grain)));
-        metrics.add(name, of, help, samples);
+    let labelled = |grain: &RunningGrain, value: &dyn std::fmt::Display| {
+        sample([("grain", grain.name.as_str()), ("node", node)], value)
     };
-    add("scrap_grain_cpu_seconds_total", Counter, "Processor time since the start", |grain| {
-        seconds(grain.cpu_ms)
-    });
-    add("scrap_grain_memory_bytes", Gauge, "Used memory", |grain| grain.memory.0.to_string());
-    add("scrap_grain_memory_limit_bytes", Gauge, "Limit for the memory", |grain| {
-        grain.memory_limit.0.to_string()
-    });
-    add("scrap_grain_disk_used_bytes", Gauge, "Disk space of the files", |grain| {
-        grain.disk.0.to_string()
-    });
-    add("scrap_grain_disk_quota_bytes", Gauge, "Limit for the disk space", |grain| {
-        grain.disk_limit.0.to_string()
-    });
-    let dropped = grains.iter().filter_map(|grain| {
-        Some(sample([("grain", grain.name.as_str()), ("node", node)], grain.dropped_packets?))
-    });
+    let cpu = grains.iter().map(|it| labelled(it, &seconds(it.cpu_ms)));
+    metrics.add("scrap_grain_cpu_seconds_total", Counter, "Processor time since the start", cpu);
+    let mut size = |name, help, value: fn(&RunningGrain) -> Bytes| {
+        metrics.gauge(name, help, grains.iter().map(|it| labelled(it, &value(it).0)));
+    };
+    size("scrap_grain_memory_bytes", "Used memory", |it| it.memory);
+    size("scrap_grain_memory_limit_bytes", "Limit for the memory", |it| it.memory_limit);
+    size("scrap_grain_disk_used_bytes", "Disk space of the files", |it| it.disk);
+    size("scrap_grain_disk_quota_bytes", "Limit for the disk space", |it| it.disk_limit);
+    let dropped = grains.iter().filter_map(|it| Some(labelled(it, &it.dropped_packets?)));
     let help = "Packets that the egress rules have dropped";
     metrics.add("scrap_grain_egress_dropped_packets_total", Counter, help, dropped);
 }

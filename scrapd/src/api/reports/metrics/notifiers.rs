@@ -3,7 +3,6 @@
 use scrap_decide::state::cluster::Cluster;
 use scrap_schema::kind::NotifierStatus;
 
-use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, sample};
 
 pub(super) fn add(metrics: &mut Exposition, cluster: &Cluster) {
@@ -13,7 +12,7 @@ pub(super) fn add(metrics: &mut Exposition, cluster: &Cluster) {
         })
     };
     let help = "Whether the last attempt of a notifier has failed";
-    metrics.add("scrap_notifier_failing", Gauge, help, samples(|it| it.error.is_some().into()));
+    metrics.gauge("scrap_notifier_failing", help, samples(|it| it.error.is_some().into()));
     let help = "Messages that wait for their delivery";
-    metrics.add("scrap_notifier_outbox_messages", Gauge, help, samples(|it| it.outbox.len()));
+    metrics.gauge("scrap_notifier_outbox_messages", help, samples(|it| it.outbox.len()));
 }

@@ -3,7 +3,6 @@
 use scrap_decide::explain::health::{ViewInput, route_views};
 use scrap_schema::route::{RouteCheck, RouteView};
 
-use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, sample};
 
 pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
@@ -16,20 +15,15 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
         })
     };
     let help = "Whether a name has answered its last check through the proxy";
-    metrics.add(
-        "scrap_route_up",
-        Gauge,
-        help,
-        samples(|it| Some(it.failing_since.is_none().into())),
-    );
+    metrics.gauge("scrap_route_up", help, samples(|it| Some(it.failing_since.is_none().into())));
     let help = "End of the certificate of a name; 0 while it is missing";
     let end = samples(|it| {
         let end = it.certificate.as_ref().map(|certificate| certificate.expires.0 / 1000);
         end.or(it.no_certificate_since.map(|_| 0))
     });
-    metrics.add("scrap_route_certificate_expiry_timestamp_seconds", Gauge, help, end);
+    metrics.gauge("scrap_route_certificate_expiry_timestamp_seconds", help, end);
     let help = "Time before the end of the certificate of a name from which it is reported";
     let period =
         samples(|it| (it.certificate.as_ref()?.warning_period().ms() / 1000).try_into().ok());
-    metrics.add("scrap_route_certificate_warning_seconds", Gauge, help, period);
+    metrics.gauge("scrap_route_certificate_warning_seconds", help, period);
 }

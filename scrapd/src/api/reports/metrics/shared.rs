@@ -3,7 +3,6 @@
 use scrap_decide::explain::health::ViewInput;
 use scrap_schema::api::GrainView;
 
-use super::exposition::MetricType::Gauge;
 use super::exposition::{Exposition, Sample, sample};
 
 pub(super) fn add(
@@ -20,11 +19,11 @@ pub(super) fn add(
         volumes.iter().filter_map(to_sample).collect()
     };
     let used = of_volumes(|it| Some(it.status.usage.as_ref()?.disk.0));
-    metrics.add("scrap_volume_used_bytes", Gauge, "Space of the files in the volume", used);
+    metrics.gauge("scrap_volume_used_bytes", "Space of the files in the volume", used);
     let size = of_volumes(|it| Some(it.spec.resources.disk.0).filter(|size| *size > 0));
-    metrics.add("scrap_volume_size_bytes", Gauge, "Limit of the volume, if it has one", size);
+    metrics.gauge("scrap_volume_size_bytes", "Limit of the volume, if it has one", size);
     let users = of_volumes(|it| it.status.used_by.len().try_into().ok());
-    metrics.add("scrap_volume_grains", Gauge, "Number of grains that mount the volume", users);
+    metrics.gauge("scrap_volume_grains", "Number of grains that mount the volume", users);
     let present = grains.iter().filter(|it| it.spec.running).flat_map(|grain| {
         grain.status.devices.iter().map(|it| {
             let (source, optional) = (it.source.to_string(), it.optional.to_string());
@@ -37,15 +36,11 @@ pub(super) fn add(
             sample(labels, u8::from(it.problem.is_none()))
         })
     });
-    metrics.add("scrap_grain_device_present", Gauge, "Whether the grain has the device", present);
+    metrics.gauge("scrap_grain_device_present", "Whether the grain has the device", present);
     let nodes = input.cluster.nodes.values().map(|node| {
         let usable = node.offer.devices.iter().filter(|it| it.refused.is_none());
         sample([("node", node.name.as_str())], usable.count())
     });
-    metrics.add(
-        "scrap_node_devices",
-        Gauge,
-        "Number of devices that grains can have on the node",
-        nodes,
-    );
+    let help = "Number of devices that grains can have on the node";
+    metrics.gauge("scrap_node_devices", help, nodes);
 }
