@@ -85,17 +85,13 @@ pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
 }
 
 /// Rejects a call for another node than its sender. Nodes may only make calls for themselves.
-fn wrong_sender(local: &LocalNode, caller: Caller, resource: &str) -> Response {
+fn wrong_sender(local: &LocalNode, caller: Caller, resource: &str) -> Rejection {
     tracing::warn!(
         caller = local.consensus.describe_caller(caller),
         what = resource,
         "rejected a request that a node made for another node: check the software on that node"
     );
-    refusal(StatusCode::FORBIDDEN, format!("a node may not use {resource} of another node"))
-}
-
-fn refusal(status: StatusCode, why: String) -> Response {
-    (status, why).into_response()
+    reject(StatusCode::FORBIDDEN, format!("a node may not use {resource} of another node"))
 }
 
 async fn renew(
@@ -103,14 +99,12 @@ async fn renew(
     Extension(caller): Extension<Caller>,
     Extension(reports): Extension<LeaderState>,
     Json(renewal): Json<Renewal>,
-) -> Response {
+) -> Answer {
     if caller.node() != Some(renewal.node) {
-        return wrong_sender(&local, caller, "the lease");
+        return Err(wrong_sender(&local, caller, "the lease"));
     }
-    match leader::renew(&local.consensus, &reports, renewal).await {
-        Ok(answer) => Json(answer).into_response(),
-        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
-    }
+    let answer = leader::renew(&local.consensus, &reports, renewal).await;
+    Ok(Json(answer.map_err(unavailable)?).into_response())
 }
 
 /// Records why the calling node is not ready.
@@ -119,33 +113,33 @@ async fn not_ready(
     Extension(caller): Extension<Caller>,
     Extension(reports): Extension<LeaderState>,
     Json(why): Json<String>,
-) -> Response {
-    let Some(node) = caller.node() else {
-        return refusal(StatusCode::UNAUTHORIZED, "only nodes may report this".to_owned());
-    };
-    match leader::record_not_ready(&local.consensus, &reports, node, why) {
-        Ok(()) => Json(()).into_response(),
-        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
-    }
+) -> Answer {
+    let node = calling_node(caller, "report this")?;
+    leader::record_not_ready(&local.consensus, &reports, node, why).map_err(unavailable)?;
+    Ok(Json(()).into_response())
 }
 
-/// A response that rejects a call, for handlers with several steps that can fail.
-struct Rejection(Box<Response>);
+/// The status and the reason with which a call is rejected.
+type Rejection = (StatusCode, String);
 
 type Answer = Result<Response, Rejection>;
 
-impl IntoResponse for Rejection {
-    fn into_response(self) -> Response {
-        *self.0
-    }
+fn reject(status: StatusCode, why: impl Display) -> Rejection {
+    (status, why.to_string())
 }
 
-fn reject(status: StatusCode, why: impl Display) -> Rejection {
-    Rejection(Box::new(refusal(status, why.to_string())))
+fn unavailable(error: impl std::error::Error) -> Rejection {
+    reject(StatusCode::SERVICE_UNAVAILABLE, chain(&error))
 }
 
 fn conflict(error: impl std::error::Error) -> Rejection {
     reject(StatusCode::CONFLICT, chain(&error))
+}
+
+/// Returns the calling node, and rejects other clients.
+fn calling_node(caller: Caller, action: &str) -> Result<NodeId, Rejection> {
+    let only_nodes = || reject(StatusCode::UNAUTHORIZED, format!("only nodes may {action}"));
+    caller.node().ok_or_else(only_nodes)
 }
 
 /// Parses an id in the path of a call.
@@ -231,7 +225,7 @@ async fn secrets_of(
 ) -> Answer {
     let grain: GrainId = parse(&grain)?;
     let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
-    authorize(&local, caller, applied, accepts, "secrets of a grain").await.map_err(Rejection)?;
+    authorize(&local, caller, applied, accepts, "secrets of a grain").await?;
     let opened = secrets::open(&local.certificates, grain).map_err(conflict)?;
     let no_key = "this node does not have the CA key, which decrypts secrets";
     Ok(Json(opened.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
@@ -246,7 +240,7 @@ async fn log_of(
 ) -> Answer {
     let grain: GrainId = parse(&grain)?;
     let accepts = |cluster: &Cluster, node| may_read_log(cluster, node, grain);
-    authorize(&local, caller, applied, accepts, "the log of a grain").await.map_err(Rejection)?;
+    authorize(&local, caller, applied, accepts, "the log of a grain").await?;
     let body = match grain_log::find_range(&local.host, grain, tail).await {
         Ok(range) => Body::from_stream(grain_log::stamped_lines(local.host.clone(), grain, range)),
         Err(error) if matches!(error.cause, RuntimeCause::NotRunning) => Body::empty(),
@@ -263,21 +257,20 @@ async fn authorize(
     applied: u64,
     accepts: impl Fn(&Cluster, NodeId) -> bool,
     resource: &str,
-) -> Result<(), Box<Response>> {
+) -> Result<(), Rejection> {
     if !local.consensus.wait_applied(applied, CATCH_UP).await {
         let why = "this node has not applied all log entries that the caller has applied";
-        return Err(Box::new(refusal(StatusCode::SERVICE_UNAVAILABLE, why.to_owned())));
+        return Err(reject(StatusCode::SERVICE_UNAVAILABLE, why));
     }
     let accepted =
         caller.node().is_some_and(|node| local.consensus.read(|cluster| accepts(cluster, node)));
-    if accepted { Ok(()) } else { Err(Box::new(wrong_sender(local, caller, resource))) }
+    if accepted { Ok(()) } else { Err(wrong_sender(local, caller, resource)) }
 }
 
 /// Returns the calling node, and the id of the stream from or to it.
 fn stream_of(caller: Caller, headers: &HeaderMap) -> Result<(NodeId, StreamId), Rejection> {
-    let only_nodes = || reject(StatusCode::UNAUTHORIZED, "only nodes may use streams");
     let id = headers.get(HEADER_STREAM).and_then(|id| id.to_str().ok()?.parse().ok());
-    Ok((caller.node().ok_or_else(only_nodes)?, id.unwrap_or_else(new_stream_id)))
+    Ok((calling_node(caller, "use streams")?, id.unwrap_or_else(new_stream_id)))
 }
 
 /// Answers when a stream to this node has delivered a number of bytes.
@@ -325,7 +318,7 @@ async fn prune_images(
     Path(applied): Path<u64>,
 ) -> Answer {
     let is_leader = |_: &Cluster, node| local.consensus.leadership().borrow().leader == Some(node);
-    authorize(&local, caller, applied, is_leader, "the images").await.map_err(Rejection)?;
+    authorize(&local, caller, applied, is_leader, "the images").await?;
     Ok(Json(apps::images::prune(&local).await.map_err(conflict)?).into_response())
 }
 
@@ -342,7 +335,7 @@ async fn stream(
         reject(StatusCode::BAD_REQUEST, format!("invalid offer of a stream: {error}"))
     })?;
     if caller.node() != Some(offer.sender) {
-        return Err(Rejection(Box::new(wrong_sender(&local, caller, "a stream"))));
+        return Err(wrong_sender(&local, caller, "a stream"));
     }
     let (sender, id) = stream_of(caller, &headers)?;
     let wire = local.peers.traffic().receive(sender, id, body.into_data_stream());

@@ -11,10 +11,9 @@ use scrap_decide::state::rules::may_open_target;
 use scrap_host::backup::{RepositoryLock, is_lock_owner_gone};
 use scrap_schema::id::Name;
 
-use super::{authorize, refusal};
+use super::{Answer, authorize, conflict, reject};
 use crate::backup;
 use crate::local::LocalNode;
-use crate::logging::chain;
 use crate::trust::Caller;
 
 /// Returns the secrets of a target to a node that works on it.
@@ -22,17 +21,13 @@ pub(super) async fn target_keys(
     State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
     Path((target, applied)): Path<(Name, u64)>,
-) -> Response {
+) -> Answer {
     let accepts = |cluster: &Cluster, node| may_open_target(cluster, node, &target);
-    if let Err(response) =
-        authorize(&local, caller, applied, accepts, "the secrets of a target").await
-    {
-        return *response;
-    }
+    authorize(&local, caller, applied, accepts, "the secrets of a target").await?;
     match backup::access::decrypt_keys(&local.certificates, &target) {
-        Ok(Some(keys)) => Json(keys).into_response(),
-        Ok(None) => refusal(StatusCode::CONFLICT, "this node does not have the CA key".to_owned()),
-        Err(error) => refusal(StatusCode::CONFLICT, error.to_string()),
+        Ok(Some(keys)) => Ok(Json(keys).into_response()),
+        Ok(None) => Err(reject(StatusCode::CONFLICT, "this node does not have the CA key")),
+        Err(error) => Err(reject(StatusCode::CONFLICT, error)),
     }
 }
 
@@ -40,9 +35,6 @@ pub(super) async fn lock_owner(Json(lock): Json<RepositoryLock>) -> Response {
     Json(is_lock_owner_gone(&lock)).into_response()
 }
 
-pub(super) async fn found_datasets(State(local): State<Arc<LocalNode>>) -> Response {
-    match backup::found_datasets(&local).await {
-        Ok(found) => Json(found).into_response(),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+pub(super) async fn found_datasets(State(local): State<Arc<LocalNode>>) -> Answer {
+    Ok(Json(backup::found_datasets(&local).await.map_err(conflict)?).into_response())
 }

@@ -11,9 +11,8 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use tokio::runtime::Handle;
 
-use super::refusal;
+use super::{Answer, Rejection, calling_node, conflict, reject, unavailable};
 use crate::consensus::require_cluster_node;
-use crate::logging::chain;
 use crate::peer::certificates::CertificateManager;
 use crate::peer::messages::CertificateRequest;
 use crate::peer::relocation::move_connection;
@@ -45,29 +44,24 @@ async fn limit_time(request: Request, next: Next) -> Response {
     answer.unwrap_or_else(|_| StatusCode::REQUEST_TIMEOUT.into_response())
 }
 
-fn reject_caller(certificates: &CertificateManager, caller: Caller) -> Response {
+fn require_signer(certificates: &CertificateManager, caller: Caller) -> Result<(), Rejection> {
+    if caller.node().is_some_and(|node| certificates.must_sign(node)) {
+        return Ok(());
+    }
     tracing::warn!(
         caller = certificates.consensus.describe_caller(caller),
         "rejected a transfer of the CA key: the caller does not sign certificates"
     );
-    refusal(
-        StatusCode::FORBIDDEN,
-        "only nodes that sign certificates may have the CA key".to_owned(),
-    )
+    Err(reject(StatusCode::FORBIDDEN, "only nodes that sign certificates may have the CA key"))
 }
 
 /// Returns the CA key to a node that must be able to sign certificates.
 async fn authority(
     State(certificates): State<CertificateManager>,
     Extension(caller): Extension<Caller>,
-) -> Response {
-    if !caller.node().is_some_and(|node| certificates.must_sign(node)) {
-        return reject_caller(&certificates, caller);
-    }
-    match certificates.files.authority_key() {
-        Ok(key) => Json(key).into_response(),
-        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
-    }
+) -> Answer {
+    require_signer(&certificates, caller)?;
+    Ok(Json(certificates.files.authority_key().map_err(unavailable)?).into_response())
 }
 
 /// Accepts the CA key from a node that can sign certificates, before this node becomes a voter.
@@ -75,36 +69,25 @@ async fn take_authority(
     State(certificates): State<CertificateManager>,
     Extension(caller): Extension<Caller>,
     Json(key): Json<String>,
-) -> Response {
-    if !caller.node().is_some_and(|node| certificates.must_sign(node)) {
-        return reject_caller(&certificates, caller);
-    }
-    match certificates.files.keep_authority(&key) {
-        Ok(()) => Json(()).into_response(),
-        Err(error) => refusal(StatusCode::CONFLICT, chain(&error)),
-    }
+) -> Answer {
+    require_signer(&certificates, caller)?;
+    certificates.files.keep_authority(&key).map_err(conflict)?;
+    Ok(Json(()).into_response())
 }
 
 /// Returns the membership status to any node that has a certificate of this cluster, even if it was removed.
 async fn membership_status(
     State(certificates): State<CertificateManager>,
     Extension(caller): Extension<Caller>,
-) -> Response {
-    let Some(node) = caller.node() else {
-        return refusal(StatusCode::UNAUTHORIZED, "only nodes may request this".to_owned());
-    };
-    match certificates.membership_status(node) {
-        Ok(standing) => Json(standing).into_response(),
-        Err(error) => refusal(StatusCode::SERVICE_UNAVAILABLE, chain(&error)),
-    }
+) -> Answer {
+    let node = calling_node(caller, "request this")?;
+    Ok(Json(certificates.membership_status(node).map_err(unavailable)?).into_response())
 }
 
 async fn certificate(
     State(certificates): State<CertificateManager>,
     Json(request): Json<CertificateRequest>,
-) -> Response {
-    match certificates.renew_for_member(&request) {
-        Ok(certificate) => Json(certificate).into_response(),
-        Err(why) => refusal(StatusCode::FORBIDDEN, why),
-    }
+) -> Answer {
+    let renewed = certificates.renew_for_member(&request);
+    Ok(Json(renewed.map_err(|why| reject(StatusCode::FORBIDDEN, why))?).into_response())
 }
