@@ -68,6 +68,9 @@ pub enum PeerError {
     },
 }
 
+/// The result of a call to another node.
+pub type PeerResult<T> = Result<T, PeerError>;
+
 /// The data of a response, within the limits for streams.
 pub type Download = BoxStream<'static, reqwest::Result<bytes::Bytes>>;
 
@@ -116,7 +119,7 @@ impl PeerClient {
         &self.traffic
     }
 
-    fn url(&self, node: NodeId, path: &str) -> Result<String, PeerError> {
+    fn url(&self, node: NodeId, path: &str) -> PeerResult<String> {
         let address = self.consensus.peer_address(node);
         let door = address.and_then(|address| scrap_wire::node_url(Some(node), &address));
         Ok(format!("{}{path}", door.ok_or(PeerError::Unknown(self.name(node)))?))
@@ -132,7 +135,7 @@ impl PeerClient {
         address: &str,
         method: Method,
         path: &str,
-    ) -> Result<reqwest::RequestBuilder, PeerError> {
+    ) -> PeerResult<reqwest::RequestBuilder> {
         let url =
             scrap_wire::node_url(Some(node), address).ok_or(PeerError::Unknown(self.name(node)))?;
         Ok(self.http.request(method, format!("{url}{path}")))
@@ -147,7 +150,7 @@ impl PeerClient {
         leader: NodeId,
         renewal: &Renewal,
         limit: Duration,
-    ) -> Result<RenewalAnswer, PeerError> {
+    ) -> PeerResult<RenewalAnswer> {
         let request = self.leases.post(self.url(leader, "/peer/renew")?);
         self.parse_answer(leader, "a lease renewal", request.json(renewal).timeout(limit)).await
     }
@@ -156,7 +159,7 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the leader cannot be reached, or if that node does not lead.
-    pub async fn report_not_ready(&self, leader: NodeId, why: &str) -> Result<(), PeerError> {
+    pub async fn report_not_ready(&self, leader: NodeId, why: &str) -> PeerResult<()> {
         let request = self.http.post(self.url(leader, "/peer/not-ready")?).json(why).timeout(ASK);
         self.parse_answer(leader, "a report", request).await
     }
@@ -165,22 +168,16 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or if its dataset is not a copy yet.
-    pub async fn copy(&self, node: NodeId, grain: GrainId) -> Result<Vec<Guid>, PeerError> {
-        let url = self.url(node, &format!("/peer/copies/{grain}"))?;
-        self.parse_answer(node, "a copy query", self.http.get(url).timeout(ASK)).await
+    pub async fn copy(&self, node: NodeId, grain: GrainId) -> PeerResult<Vec<Guid>> {
+        self.query(node, "a copy query", &format!("/peer/copies/{grain}")).await
     }
 
     /// Returns the snapshots of a grain on another node, oldest first, whatever the role of the data there is.
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or if its version does not support this.
-    pub async fn snapshots(
-        &self,
-        node: NodeId,
-        grain: GrainId,
-    ) -> Result<Vec<SnapshotReport>, PeerError> {
-        let url = self.url(node, &format!("/peer/snapshots/{grain}"))?;
-        self.parse_answer(node, "a snapshot query", self.http.get(url).timeout(ASK)).await
+    pub async fn snapshots(&self, node: NodeId, grain: GrainId) -> PeerResult<Vec<SnapshotReport>> {
+        self.query(node, "a snapshot query", &format!("/peer/snapshots/{grain}")).await
     }
 
     /// Keeps a snapshot on another node until an operation that needs it has begun. Returns whether it still exists.
@@ -192,7 +189,7 @@ impl PeerClient {
         node: NodeId,
         grain: GrainId,
         guid: Guid,
-    ) -> Result<bool, PeerError> {
+    ) -> PeerResult<bool> {
         let url = self.url(node, &format!("/peer/snapshots/{grain}/{guid}"))?;
         self.parse_answer(node, "a snapshot query", self.http.post(url).timeout(ASK)).await
     }
@@ -201,13 +198,8 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached.
-    pub async fn resume_token(
-        &self,
-        node: NodeId,
-        grain: GrainId,
-    ) -> Result<Option<String>, PeerError> {
-        let url = self.url(node, &format!("/peer/unfinished/{grain}"))?;
-        self.parse_answer(node, "a copy query", self.http.get(url).timeout(ASK)).await
+    pub async fn resume_token(&self, node: NodeId, grain: GrainId) -> PeerResult<Option<String>> {
+        self.query(node, "a copy query", &format!("/peer/unfinished/{grain}")).await
     }
 
     /// Returns the features of another node's pool. Queries them once for each run of its daemon, and again after
@@ -218,8 +210,7 @@ impl PeerClient {
         if let Some((_, features)) = cache().get(&node).filter(|(of, _)| *of == boot) {
             return features.clone();
         }
-        let request = self.http.get(self.url(node, "/peer/pool-features").ok()?).timeout(ASK);
-        let features = match self.parse_answer(node, "a pool query", request).await {
+        let features = match self.query(node, "a pool query", "/peer/pool-features").await {
             Ok(features) => features,
             Err(PeerError::Refused { .. }) => None,
             Err(_) => return None,
@@ -237,7 +228,7 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or if its storage does not answer.
-    pub async fn refresh_child_datasets(&self, node: NodeId) -> Result<(), PeerError> {
+    pub async fn refresh_child_datasets(&self, node: NodeId) -> PeerResult<()> {
         let request = self.http.post(self.url(node, "/peer/child-datasets")?).timeout(ASK);
         self.parse_answer(node, "a list of datasets", request).await
     }
@@ -246,33 +237,26 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or if its version does not support this.
-    pub async fn left_out(&self, node: NodeId, grain: GrainId) -> Result<Vec<String>, PeerError> {
-        let url = self.url(node, &format!("/peer/left-out/{grain}"))?;
-        self.parse_answer(node, "a list of files", self.http.get(url).timeout(ASK)).await
+    pub async fn left_out(&self, node: NodeId, grain: GrainId) -> PeerResult<Vec<String>> {
+        self.query(node, "a list of files", &format!("/peer/left-out/{grain}")).await
     }
 
     /// Requests the secrets of a grain that this node owns.
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, cannot decrypt them, or does not consider this node the owner.
-    pub async fn secrets(
-        &self,
-        node: NodeId,
-        grain: GrainId,
-    ) -> Result<DecryptedSecrets, PeerError> {
+    pub async fn secrets(&self, node: NodeId, grain: GrainId) -> PeerResult<DecryptedSecrets> {
         let applied = self.consensus.read(|cluster| cluster.index);
-        let request = self.http.get(self.url(node, &format!("/peer/secrets/{grain}/{applied}"))?);
-        self.parse_answer(node, "a secrets request", request.timeout(ASK)).await
+        self.query(node, "a secrets request", &format!("/peer/secrets/{grain}/{applied}")).await
     }
 
     /// Requests the secrets of a backup target on which this node works.
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, cannot decrypt them, or knows of no such work.
-    pub async fn target_keys(&self, node: NodeId, target: &Name) -> Result<TargetKeys, PeerError> {
+    pub async fn target_keys(&self, node: NodeId, target: &Name) -> PeerResult<TargetKeys> {
         let applied = self.consensus.read(|cluster| cluster.index);
-        let request = self.http.get(self.url(node, &format!("/peer/targets/{target}/{applied}"))?);
-        self.parse_answer(node, "a secrets request", request.timeout(ASK)).await
+        self.query(node, "a secrets request", &format!("/peer/targets/{target}/{applied}")).await
     }
 
     /// Returns whether the process that has locked a repository has ended. `None`: it is not of that machine.
@@ -283,7 +267,7 @@ impl PeerClient {
         &self,
         node: NodeId,
         lock: &RepositoryLock,
-    ) -> Result<Option<bool>, PeerError> {
+    ) -> PeerResult<Option<bool>> {
         let request = self.http.post(self.url(node, "/peer/lock-owner")?).json(lock).timeout(ASK);
         self.parse_answer(node, "a query about a lock", request).await
     }
@@ -292,7 +276,7 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or cannot read its storage.
-    pub async fn found_datasets(&self, node: NodeId) -> Result<FoundDatasets, PeerError> {
+    pub async fn found_datasets(&self, node: NodeId) -> PeerResult<FoundDatasets> {
         let request = self.http.get(self.url(node, "/peer/found-datasets")?).timeout(SCAN);
         self.parse_answer(node, "a list of datasets", request).await
     }
@@ -301,16 +285,15 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or if this node may not have the key.
-    pub async fn authority(&self, node: NodeId) -> Result<Option<String>, PeerError> {
-        let request = self.http.get(self.url(node, "/peer/authority")?).timeout(ASK);
-        self.parse_answer(node, "a CA key request", request).await
+    pub async fn authority(&self, node: NodeId) -> PeerResult<Option<String>> {
+        self.query(node, "a CA key request", "/peer/authority").await
     }
 
     /// Sends the CA key to a node that is about to become a voter.
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached or does not accept the key.
-    pub async fn give_authority(&self, node: NodeId, key: &str) -> Result<(), PeerError> {
+    pub async fn give_authority(&self, node: NodeId, key: &str) -> PeerResult<()> {
         let request = self.http.post(self.url(node, "/peer/authority")?).json(key).timeout(ASK);
         self.parse_answer(node, "a CA key request", request).await
     }
@@ -319,9 +302,8 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached.
-    pub async fn membership_status(&self, node: NodeId) -> Result<MembershipStatus, PeerError> {
-        let request = self.http.get(self.url(node, "/peer/standing")?).timeout(ASK);
-        self.parse_answer(node, "a membership query", request).await
+    pub async fn membership_status(&self, node: NodeId) -> PeerResult<MembershipStatus> {
+        self.query(node, "a membership query", "/peer/standing").await
     }
 
     /// Requests a new certificate for this node. Returns `None` if the other node cannot sign.
@@ -332,7 +314,7 @@ impl PeerClient {
         &self,
         node: NodeId,
         request: &CertificateRequest,
-    ) -> Result<Option<String>, PeerError> {
+    ) -> PeerResult<Option<String>> {
         let what = "a certificate request";
         let strange =
             self.consensus.trust().anonymous_client().and_then(|client| {
@@ -356,7 +338,7 @@ impl PeerClient {
         template: TemplateId,
         is_needed: bool,
         features: &PoolFeatures,
-    ) -> Result<Download, PeerError> {
+    ) -> PeerResult<Download> {
         let query = if is_needed { String::new() } else { format!("?{PREFETCH}") };
         let url = self.url(node, &format!("/peer/templates/{template}{query}"))?;
         let features = serde_json::to_string(features).unwrap_or_default();
@@ -368,7 +350,7 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or does not have it.
-    pub async fn blob(&self, node: NodeId, digest: &Digest) -> Result<Download, PeerError> {
+    pub async fn blob(&self, node: NodeId, digest: &Digest) -> PeerResult<Download> {
         let request = self.http.get(self.url(node, &format!("/peer/blobs/{digest}"))?);
         self.download(node, "a request for an image", request).await
     }
@@ -377,7 +359,7 @@ impl PeerClient {
     ///
     /// # Errors
     /// Returns an error if the node cannot be reached, or if its version does not support this.
-    pub async fn prune_images(&self, node: NodeId, applied: u64) -> Result<Bytes, PeerError> {
+    pub async fn prune_images(&self, node: NodeId, applied: u64) -> PeerResult<Bytes> {
         let request = self.http.post(self.url(node, &format!("/peer/prune-images/{applied}"))?);
         self.parse_answer(node, "a removal of images", request.timeout(ASK)).await
     }
@@ -393,7 +375,7 @@ impl PeerClient {
         node: NodeId,
         grain: GrainId,
         tail: Option<u32>,
-    ) -> Result<reqwest::Response, PeerError> {
+    ) -> PeerResult<reqwest::Response> {
         let applied = self.consensus.read(|cluster| cluster.index);
         let tail = tail.map(|tail| format!("&tail={tail}")).unwrap_or_default();
         let url = self.url(node, &format!("/peer/logs/{grain}?applied={applied}{tail}"))?;
@@ -406,19 +388,14 @@ impl PeerClient {
         node: NodeId,
         what: &'static str,
         request: reqwest::RequestBuilder,
-    ) -> Result<Download, PeerError> {
+    ) -> PeerResult<Download> {
         let id = new_stream_id();
         let response = self.open_stream(node, what, request.header(HEADER_STREAM, id)).await?;
         Ok(Box::pin(self.traffic.receive(node, id, response.bytes_stream())))
     }
 
     /// Waits until another node has received this number of bytes of a stream.
-    pub(super) async fn received(
-        &self,
-        node: NodeId,
-        id: StreamId,
-        bytes: u64,
-    ) -> Result<(), PeerError> {
+    pub(super) async fn received(&self, node: NodeId, id: StreamId, bytes: u64) -> PeerResult<()> {
         let request = self.http.get(self.url(node, &format!("/peer/received/{id}/{bytes}"))?);
         self.parse_answer(node, "a stream query", request.timeout(ARRIVAL)).await
     }
@@ -429,7 +406,7 @@ impl PeerClient {
         node: NodeId,
         what: &'static str,
         request: reqwest::RequestBuilder,
-    ) -> Result<reqwest::Response, PeerError> {
+    ) -> PeerResult<reqwest::Response> {
         let unreachable = |source| self.unreachable(node, what, source);
         let response = request.send().await.map_err(unreachable)?;
         if !response.status().is_success() {
@@ -449,7 +426,7 @@ impl PeerClient {
         grain: GrainId,
         offer: &OfferBody,
         body: reqwest::Body,
-    ) -> Result<StreamReceipt, PeerError> {
+    ) -> PeerResult<StreamReceipt> {
         let url = self.url(node, &format!("/peer/streams/{grain}"))?;
         let refused = |error: serde_json::Error| PeerError::Refused {
             node: self.name(node),
@@ -462,12 +439,22 @@ impl PeerClient {
         self.parse_answer(node, "a stream", request).await
     }
 
+    /// Sends a `GET` request with the usual time limit.
+    async fn query<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        what: &'static str,
+        path: &str,
+    ) -> PeerResult<T> {
+        self.parse_answer(node, what, self.http.get(self.url(node, path)?).timeout(ASK)).await
+    }
+
     async fn parse_answer<T: DeserializeOwned>(
         &self,
         node: NodeId,
         what: &'static str,
         request: reqwest::RequestBuilder,
-    ) -> Result<T, PeerError> {
+    ) -> PeerResult<T> {
         let unreachable = |source| self.unreachable(node, what, source);
         let began = tokio::time::Instant::now();
         let response = request.send().await.map_err(unreachable)?;
