@@ -113,8 +113,7 @@ fn threads(
 
 async fn bind_listeners(
     config: &Config,
-    front: &Handle,
-    accept: &Handle,
+    [front, accept, core]: [&Handle; 3],
 ) -> anyhow::Result<Listeners> {
     Ok(Listeners {
         api: listen(config.listen.api, "the API").await?,
@@ -124,6 +123,7 @@ async fn bind_listeners(
         audit_buffer: AuditBuffer::default(),
         front: front.clone(),
         accept: accept.clone(),
+        core: core.clone(),
     })
 }
 
@@ -136,17 +136,17 @@ async fn run_node(
     open_files::raise_limit(config.limits);
     remove_shutdown_mark(&config)?;
     protect_lease_clock();
-    let listeners = bind_listeners(&config, front, accept).await?;
+    let listeners = bind_listeners(&config, [front, accept, core]).await?;
     let guards = agent::bind_guard_socket(&config).await;
     let progress = StartProgress::default();
-    let assembled = assemble(&config, &identity, &listeners, core, &progress, shutdown.clone());
+    let assembled = assemble(&config, &identity, &listeners, &progress, shutdown.clone());
     let Some((daemon, facts)) = assembled.await? else { return Ok(()) };
     let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
 
     let stop = ShutdownTokens::default();
     let routes = peer_api::trust::routes(daemon.certificates.clone()).merge(consensus.routes());
     let routes = routes.merge(peer_api::routes(daemon.local_node(), daemon.leader.clone()));
-    let peers = listeners.serve_peers(&consensus, routes, core, stop.peers.clone())?;
+    let peers = listeners.serve_peers(&consensus, routes, stop.peers.clone())?;
     if let Some(guards) = guards {
         core.spawn(agent::receive_guard_confirmations(local.clone(), guards, stop.peers.clone()));
     }
@@ -240,10 +240,10 @@ async fn assemble(
     config: &Config,
     identity: &NodeIdentity,
     listeners: &Listeners,
-    core: &tokio::runtime::Handle,
     progress: &StartProgress,
     shutdown: CancellationToken,
 ) -> anyhow::Result<Option<(Arc<Daemon>, NodeFacts)>> {
+    let core = &listeners.core;
     let mut facts = facts::measure(config)?;
     let last_run = LastRun::read_and_remove(&config.data_dir, identity.generation)?;
     let files = Files::of(&config.data_dir);
@@ -263,7 +263,7 @@ async fn assemble(
     };
     tokio::spawn(certificates.clone().run(shutdown.clone()));
     let waits = &progress.waits_for_others;
-    let opened = backends::open(config, &certificates, listeners, core, waits, &shutdown);
+    let opened = backends::open(config, &certificates, listeners, waits, &shutdown);
     let Some(opened) = opened.await? else {
         consensus.close().await;
         return Ok(None);

@@ -13,6 +13,7 @@
 
 use std::net::TcpListener as StdListener;
 use std::os::unix::net::UnixListener as StdUnixListener;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,6 +92,8 @@ pub(crate) struct Listeners {
     pub(crate) front: tokio::runtime::Handle,
     /// The runtime that accepts connections at the port for other nodes.
     pub(crate) accept: tokio::runtime::Handle,
+    /// The runtime of the consensus and the leases.
+    pub(crate) core: tokio::runtime::Handle,
 }
 
 impl Listeners {
@@ -126,12 +129,11 @@ impl Listeners {
         &self,
         consensus: &Consensus,
         routes: axum::Router,
-        core: &tokio::runtime::Handle,
         stop: CancellationToken,
     ) -> anyhow::Result<JoinHandle<()>> {
         let _there = self.accept.enter();
         let listener = self.tls(&self.peer, consensus, ApiLimits::default())?;
-        Ok(tokio::spawn(api::serve_with(listener, routes, stop, Some(core.clone()))))
+        Ok(tokio::spawn(api::serve_with(listener, routes, stop, Some(self.core.clone()))))
     }
 }
 
@@ -144,13 +146,12 @@ pub(crate) async fn open(
     config: &Config,
     certificates: &CertificateManager,
     listeners: &Listeners,
-    core: &tokio::runtime::Handle,
     failed: &CancellationToken,
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
     let consensus = &certificates.consensus;
     let opened = tokio::select! {
-        opened = open_with_retries(config, certificates, listeners, core, failed, shutdown) => opened,
+        opened = open_with_retries(config, certificates, listeners, failed, shutdown) => opened,
         // A leader without backends cannot renew leases, and prevents nodes that can from leading.
         never = consensus.avoid_leadership() => match never {},
     };
@@ -164,7 +165,6 @@ async fn open_with_retries(
     config: &Config,
     certificates: &CertificateManager,
     listeners: &Listeners,
-    core: &tokio::runtime::Handle,
     failed: &CancellationToken,
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Backends>> {
@@ -183,7 +183,7 @@ async fn open_with_retries(
                 warn!(
                     "{why}; if this takes minutes, a disk may hang (for ZFS, check `zpool status`)"
                 );
-                waiting = Some(serve_not_ready(listeners, certificates, core, why)?);
+                waiting = Some(serve_not_ready(listeners, certificates, why)?);
             }
             anyhow::Ok(opening.await)
         };
@@ -209,7 +209,7 @@ async fn open_with_retries(
                 "cannot open the storage and the runtime of this node; retrying every {} s",
                 RETRY.as_secs()
             );
-            waiting = Some(serve_not_ready(listeners, certificates, core, &why)?);
+            waiting = Some(serve_not_ready(listeners, certificates, &why)?);
             last = why;
         }
         tokio::select! {
@@ -228,14 +228,13 @@ async fn open_with_retries(
 fn serve_not_ready(
     listeners: &Listeners,
     certificates: &CertificateManager,
-    core: &tokio::runtime::Handle,
     why: &str,
 ) -> anyhow::Result<DropGuard> {
     let stop = CancellationToken::new();
     let routes =
         peer_api::trust::routes(certificates.clone()).merge(certificates.consensus.routes());
-    listeners.serve_peers(&certificates.consensus, routes, core, stop.clone())?;
-    core.spawn(report_reason(certificates.clone(), why.to_owned(), stop.clone()));
+    listeners.serve_peers(&certificates.consensus, routes, stop.clone())?;
+    listeners.core.spawn(report_reason(certificates.clone(), why.to_owned(), stop.clone()));
     for api_listener in listeners.api(&certificates.consensus)? {
         let routes = api::not_ready(&certificates.consensus, why);
         listeners.front.spawn(api::serve(api_listener, routes, stop.clone()));
@@ -299,19 +298,13 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
         AppFiles::open(&images, keeper(config).unwrap_or_default(), config.registries.clone());
     let apps =
         apps.with_context(|| format!("cannot open the folder for images {}", images.display()))?;
+    let secrets = SecretsDir::of(&config.run_dir);
     if config.role == NodeRole::Witness {
         // A witness only votes. It needs no storage, no containers and no keeper, regardless of `[host]`.
         let datasets = AnyDatasets::Mem(MemDatasets::new(std::process::id().into()));
-        return Ok(Host {
-            secrets: SecretsDir::of(&config.run_dir),
-            datasets,
-            runtime: AnyRuntime::Mem(MemRuntime::new()),
-            net: AnyNet::Off,
-            guard: AnyGuard::Off,
-            backups,
-            apps,
-            offer: Offer::default(),
-        });
+        let (runtime, offer) = (AnyRuntime::Mem(MemRuntime::new()), Offer::default());
+        let (net, guard) = (AnyNet::Off, AnyGuard::Off);
+        return Ok(Host { secrets, offer, datasets, runtime, net, guard, backups, apps });
     }
     // In parallel, because the lease of the previous daemon expires meanwhile.
     let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
@@ -319,16 +312,8 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
     let backups = backups.beside_dataset(config.host_needs().dataset);
     let (net, guard) = (net(config)?, guard(config, timing).await?);
-    Ok(Host {
-        secrets: SecretsDir::of(&config.run_dir),
-        offer: Offer::new(config, &datasets),
-        datasets,
-        runtime,
-        net,
-        guard,
-        backups,
-        apps,
-    })
+    let offer = Offer::new(config, &datasets);
+    Ok(Host { secrets, offer, datasets, runtime, net, guard, backups, apps })
 }
 
 async fn datasets(config: &Config) -> anyhow::Result<AnyDatasets> {
@@ -365,11 +350,8 @@ async fn runtime(config: &Config) -> anyhow::Result<AnyRuntime> {
     })
 }
 
-fn keeper(config: &Config) -> anyhow::Result<std::path::PathBuf> {
-    match &config.host.keeper {
-        Some(keeper) => Ok(keeper.clone()),
-        None => sibling_program("scrap-keeper", "keeper"),
-    }
+fn keeper(config: &Config) -> anyhow::Result<PathBuf> {
+    program(config.host.keeper.as_ref(), "keeper")
 }
 
 /// Opens the guard, which supervises everything that the runtime starts.
@@ -378,10 +360,7 @@ async fn guard(config: &Config, timing: Timing) -> anyhow::Result<AnyGuard> {
         RuntimeBackend::Mem => return Ok(AnyGuard::Off),
         RuntimeBackend::Process | RuntimeBackend::Lxc | RuntimeBackend::Jail => (),
     }
-    let program = match &config.host.guard {
-        Some(guard) => guard.clone(),
-        None => sibling_program("scrap-guard", "guard")?,
-    };
+    let program = program(config.host.guard.as_ref(), "guard")?;
     let watchdog = config.host.watchdog.clone().map(|device| (device, timing.kill));
     let settings = Settings { run_dir: config.run_dir.clone(), program, watchdog };
     Ok(AnyGuard::On(Guard::open(settings).await?))
@@ -396,10 +375,13 @@ fn net(config: &Config) -> anyhow::Result<AnyNet> {
     Ok(AnyNet::open(settings)?)
 }
 
-/// Returns the path of a program in the same folder as this one.
-fn sibling_program(name: &str, key: &str) -> anyhow::Result<std::path::PathBuf> {
+/// Returns the path of the program `scrap-KEY`. By default it is in the same folder as this one.
+fn program(configured: Option<&PathBuf>, key: &str) -> anyhow::Result<PathBuf> {
+    if let Some(path) = configured {
+        return Ok(path.clone());
+    }
     let me = std::env::current_exe().context("cannot determine the path of this program")?;
-    let program = me.with_file_name(name);
+    let program = me.with_file_name(format!("scrap-{key}"));
     if program.exists() {
         return Ok(program);
     }

@@ -161,10 +161,10 @@ impl NodeIdentity {
             let (stored, configured) = (identity.name, config.name.clone());
             return Err(IdentityError::OtherName { path, stored, configured });
         }
-        if data_dir_has(config, STALE_GENERATION) {
+        if config.data_dir.join(STALE_GENERATION).exists() {
             return Err(IdentityError::LeftBehind { name: identity.name });
         }
-        if data_dir_has(config, RECOVERING) {
+        if config.data_dir.join(RECOVERING).exists() {
             return Err(IdentityError::Recovering { name: identity.name });
         }
         let log = config.raft_db_path();
@@ -200,10 +200,6 @@ impl NodeIdentity {
         })?;
         data_dir.write(FILE, &format!("{text}\n"))
     }
-}
-
-fn data_dir_has(config: &Config, name: &str) -> bool {
-    config.data_dir.join(name).exists()
 }
 
 #[cfg(test)]
