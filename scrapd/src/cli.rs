@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use scrap_host::os::sys::advice::{LIST_INTERFACES, LIST_PORTS, SHOW_MOUNT, START_COMMAND};
-use scrap_schema::problem::Exit;
 use scrap_schema::timing::Preset;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -35,7 +34,7 @@ use crate::logging;
 use crate::startup::identity::{IdentityError, NodeIdentity};
 use crate::startup::run;
 use crate::trust::{Files, TrustError};
-use args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recover, Run};
+use args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recover};
 use setup::CommandRefusal;
 
 use stdout::print_line;
@@ -248,7 +247,7 @@ fn invitation(text: &str) -> anyhow::Result<ConnectionString> {
         let what = format!("this is not an invitation: {error}");
         let hint =
             "run `scrapctl node add NAME` on a node of the cluster: it prints the whole command";
-        CommandRefusal { what, hint: hint.to_owned(), exit: Exit::Usage }.into()
+        setup::usage(what, hint)
     })
 }
 
@@ -260,8 +259,8 @@ async fn recover(args: Recover) -> anyhow::Result<()> {
     setup::recover(&config, &args).await
 }
 
-async fn daemon(args: Run) -> anyhow::Result<()> {
-    let config = load(&args.config)?;
+async fn daemon(path: ConfigPath) -> anyhow::Result<()> {
+    let config = load(&path)?;
     let identity = NodeIdentity::of_daemon(&config)?;
     // Locked until the process ends, so that two daemons never use the same log.
     let _data_dir = DataDir::lock(&config.data_dir)?;

@@ -50,7 +50,7 @@ pub enum DaemonCommand {
     /// With them, it must be a running node of a new cluster, which gets the grains of the lost one.
     Recover(Recover),
     /// Run the daemon until SIGTERM or SIGINT; a second signal ends it immediately
-    Run(Run),
+    Run(ConfigPath),
     /// Check this machine while the daemon does not run; otherwise `scrapctl doctor` checks all nodes
     Doctor(ConfigPath),
     /// Check a configuration: print the resulting settings, or all errors
@@ -241,14 +241,6 @@ pub struct Recover {
     /// Restore a lost cluster from the datasets on the nodes of this one. Prints only a preview without --confirm
     #[arg(long, conflicts_with_all = ["from", "show", "survivor", "new_authority"])]
     pub from_pools: bool,
-}
-
-/// Arguments of `scrapd run`.
-#[derive(Debug, Args)]
-pub struct Run {
-    /// Configuration file of the node
-    #[command(flatten)]
-    pub config: ConfigPath,
 }
 
 /// Arguments of `scrapd check-config`.

@@ -25,10 +25,7 @@ pub(super) async fn run(config: &Config) -> anyhow::Result<()> {
         check.hint.iter().for_each(|hint| print_line(format!("{:19}hint: {hint}", "")));
     }
     match results.iter().any(|check| check.result == CheckResult::Failed) {
-        true => Err(refusal(
-            "a check has failed".to_owned(),
-            "follow its hint, and repeat this command",
-        )),
+        true => Err(refusal("a check has failed", "follow its hint, and repeat this command")),
         false => Ok(()),
     }
 }

@@ -93,7 +93,7 @@ pub(super) async fn create(
         (NodeRole::Witness, _) => None,
         (_, false) if invitation.is_some_and(|it| !it.zfs) => {
             let what = "the other nodes do not use ZFS, and could not copy data to a pool";
-            return Err(usage(what.to_owned(), "omit `--erase`"));
+            return Err(usage(what, "omit `--erase`"));
         }
         (_, false) => Some(storage::create_pool(options.dataset.as_deref(), &options.erase).await?),
         (_, true) if options.dataset.is_some() || invitation.is_some_and(|it| it.zfs) => {
@@ -143,7 +143,7 @@ fn name_of_host(host: &str) -> anyhow::Result<Name> {
     let short = host.split('.').next().unwrap_or(host).to_ascii_lowercase();
     let hint = "choose a name: add for example `--name ada`";
     if short == "localhost" {
-        return Err(usage("this machine has no host name for its node".to_owned(), hint));
+        return Err(usage("this machine has no host name for its node", hint));
     }
     short.parse().map_err(|error| {
         usage(format!("the host name cannot be the name of this node: {error}"), hint)
@@ -160,7 +160,7 @@ pub(super) fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
         None => machine::main_interface().context("cannot read the routes of this machine")?,
     };
     let Some(interface) = found else {
-        return Err(usage("this machine has no default route".to_owned(), hint));
+        return Err(usage("this machine has no default route", hint));
     };
     match machine::ipv4_addresses(&interface).context("cannot list the network interfaces")? {
         Some(addresses) if !addresses.is_empty() => Ok(interface),

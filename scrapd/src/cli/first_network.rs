@@ -29,7 +29,7 @@ pub(super) async fn choose(args: &Init, is_new: bool) -> anyhow::Result<Option<R
     };
     let Some(lan) = uplink.filter(|it| it != "lo").and_then(|it| Lan::of(&it)) else {
         return Err(usage(
-            "only containers on a node with an IPv4 network have addresses of their own".to_owned(),
+            "only containers on a node with an IPv4 network have addresses of their own",
             "omit `--addresses`, or choose the storage for containers with `--dataset` or `--erase`",
         ));
     };
@@ -37,9 +37,7 @@ pub(super) async fn choose(args: &Init, is_new: bool) -> anyhow::Result<Option<R
         format!("name a part of {} that no machine uses: `--addresses FIRST-LAST`", lan.network);
     let range = match chosen {
         Some(range) => range,
-        None => propose(lan)
-            .await
-            .ok_or_else(|| usage("no free addresses were found".to_owned(), &hint))?,
+        None => propose(lan).await.ok_or_else(|| usage("no free addresses were found", &hint))?,
     };
     match lan.obstacle(&range) {
         Some(why) => Err(usage(format!("{range} {why}"), hint)),

@@ -34,7 +34,7 @@ pub(super) async fn recover(args: Recover) -> anyhow::Result<()> {
         let hint = format!(
             "create a new cluster first: run `scrapd init` here, add the other machines, and start each node with {START_COMMAND}"
         );
-        refusal("this machine is not a running node".to_owned(), hint)
+        refusal("this machine is not a running node", hint)
     };
     if !args.config.config.exists() {
         return Err(no_node());
@@ -113,13 +113,9 @@ fn target(from: &str) -> anyhow::Result<TargetSpec> {
         return Ok(TargetSpec { restic: Some(restic), ..TargetSpec::default() });
     }
     let text = std::fs::read_to_string(from).with_context(|| format!("cannot read `{from}`"))?;
-    let spec = |manifest: Manifest| match manifest.kind {
-        ManifestKind::Target(spec) => Some(spec),
-        ManifestKind::Grain(_)
-        | ManifestKind::Policy(_)
-        | ManifestKind::Node(_)
-        | ManifestKind::Network(_)
-        | ManifestKind::Object(_) => None,
+    let spec = |manifest: Manifest| {
+        let ManifestKind::Target(spec) = manifest.kind else { return None };
+        Some(spec)
     };
     let targets: Vec<TargetSpec> =
         manifest::parse(from, &text)?.into_iter().filter_map(spec).collect();

@@ -125,7 +125,7 @@ impl Dialog {
             let mut line = Vec::new();
             if self.input.read_until(b'\n', &mut line)? == 0 {
                 self.say("");
-                let what = "the question has no answer; nothing was changed".to_owned();
+                let what = "the question has no answer; nothing was changed";
                 return Err(refusal(
                     what,
                     "repeat the command. `--help` lists an option for each question",
@@ -166,10 +166,7 @@ impl Dialog {
         if choices.is_empty() {
             let what =
                 "the cluster uses ZFS, and this machine has no pool and no empty disk for one";
-            return Err(refusal(
-                what.to_owned(),
-                "add a disk or create a pool, then repeat this command",
-            ));
+            return Err(refusal(what, "add a disk or create a pool, then repeat this command"));
         }
         // Only a single pool is a safe default.
         let default = storage.pools.as_ref().is_some_and(|all| all.len() == 1).then_some("1");

@@ -25,7 +25,7 @@ pub(super) async fn pools() -> anyhow::Result<Vec<String>> {
 pub(super) fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<String> {
     let Some(first) = pools.first() else {
         return Err(usage(
-            "this node needs ZFS, but this machine has no pool".to_owned(),
+            "this node needs ZFS, but this machine has no pool",
             format!(
                 "create one on an empty disk, then repeat this command: `zpool create -o ashift=12 tank {DISKS}/DISK`"
             ),
@@ -33,7 +33,7 @@ pub(super) fn dataset(chosen: Option<&str>, pools: &[String]) -> anyhow::Result<
     };
     let hint = format!("choose one of the pools {}: `--dataset {first}/scrap`", pools.join(", "));
     let Some(chosen) = chosen else {
-        let what = "the cluster uses ZFS, and this machine has several pools".to_owned();
+        let what = "the cluster uses ZFS, and this machine has several pools";
         return if pools.len() == 1 {
             Ok(format!("{first}/scrap"))
         } else {

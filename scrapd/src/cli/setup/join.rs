@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Client, RequestBuilder};
 use scrap_schema::api::{HEADER_IDEMPOTENCY_KEY, InvitationView, JoinBody, Joined};
+use scrap_schema::command::NewNode;
 use scrap_schema::node::NodeRole;
 use scrap_schema::problem::{Code, Exit, Problem};
 use scrap_wire::{ConnectionString, node_url};
@@ -15,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use super::new_node::{fresh_data_dir, new_node, remove_setup_mark};
-use super::refusal::{CommandRefusal, refusal};
+use super::refusal::{CommandRefusal, refusal, usage};
 use super::rejoin;
 use crate::config::{Config, DatasetsBackend};
 use crate::consensus::{Consensus, RaftSettings};
@@ -54,14 +55,8 @@ pub async fn join(
 ) -> anyhow::Result<()> {
     let data_dir = if again { rejoin::used_data_dir(config)? } else { fresh_data_dir(config)? };
     let (new, key) = (new_node(config)?, NodeKey::generate()?);
-    let body = JoinBody {
-        name: new.name,
-        role: new.role,
-        labels: new.labels,
-        addresses: new.addresses,
-        facts: new.facts,
-        request: key.request()?,
-    };
+    let NewNode { name, role, labels, addresses, facts } = new;
+    let body = JoinBody { name, role, labels, addresses, facts, request: key.request()? };
     let joined = request_join(invitation, &body, limit).await?;
     if again {
         // Only after the cluster has accepted the machine. Until then it keeps its old identity.
@@ -199,7 +194,7 @@ async fn ask_cluster<T: DeserializeOwned>(
                 "no node of the cluster answers at the addresses of the invitation; last: {last}"
             );
             let hint = "another program or another cluster uses that address: create a new invitation with `scrapctl node add NAME`";
-            return Err(CommandRefusal { what, hint: hint.to_owned(), exit: Exit::Usage }.into());
+            return Err(usage(what, hint));
         }
         if Instant::now() + PAUSE >= end {
             let what =

@@ -41,30 +41,21 @@ pub(super) fn fresh_data_dir(config: &Config) -> anyhow::Result<DataDir> {
     }
     let entries = data_dir.entries()?;
     let unfinished = entries.iter().any(|name| name == UNFINISHED);
-    if unfinished && !entries.iter().any(|name| rejoin::must_keep(name)) {
+    let was_node = entries.iter().any(|name| rejoin::must_keep(name));
+    if unfinished && !was_node {
         tracing::info!(data_dir = %data_dir.path().display(), "removing the files of an interrupted `init` or `join`");
         remove_unfinished(&data_dir, &entries)?;
         return Ok(data_dir);
     }
     // The temporary file of an atomic write can remain after a power failure. It belongs to `scrapd` and can be
     // ignored.
-    let foreign: Vec<&str> =
-        entries.iter().map(String::as_str).filter(|name| *name != "node.json.new").collect();
-    match foreign.first() {
-        None => Ok(data_dir),
-        Some(first) => {
-            let what = format!("`{}` is not empty: `{first}`", data_dir.path().display());
-            let empty =
-                "a new node needs an empty folder: use another `data_dir`, or move the files away";
-            Err(match entries.iter().any(|name| rejoin::must_keep(name)) {
-                true => refusal(
-                    what,
-                    format!("if this machine was a node earlier, {JOIN_AGAIN}. Otherwise {empty}"),
-                ),
-                false => refusal(what, empty),
-            })
-        }
-    }
+    let Some(first) = entries.iter().find(|name| *name != "node.json.new") else {
+        return Ok(data_dir);
+    };
+    let what = format!("`{}` is not empty: `{first}`", data_dir.path().display());
+    let empty = "a new node needs an empty folder: use another `data_dir`, or move the files away";
+    let rejoin = format!("if this machine was a node earlier, {JOIN_AGAIN}. Otherwise {empty}");
+    Err(refusal(what, if was_node { &rejoin } else { empty }))
 }
 
 /// Removes what an interrupted `init` or `join` has created. Removes the mark last, so that this can be repeated.

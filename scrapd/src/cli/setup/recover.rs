@@ -15,9 +15,8 @@ use scrap_host::os::clock;
 use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;
-use scrap_schema::problem::Exit;
 
-use super::refusal::{CommandRefusal, refusal};
+use super::refusal::{refusal, usage};
 use crate::cli::args::Recover;
 use crate::cli::stdout::print_line;
 use crate::config::Config;
@@ -95,8 +94,7 @@ fn check_ca_key(
     let from = others.iter().find(|other| other.authority);
     let from = from
         .map_or("another survivor that was a voter".to_owned(), |it| format!("node {}", it.node));
-    let what =
-        "this node does not have the CA key: without it, all secrets of grains are lost".to_owned();
+    let what = "this node does not have the CA key: without it, all secrets of grains are lost";
     let hint = format!(
         "copy `{AUTHORITY_KEY}` from the data folder of {from} to `{}`; if no survivor has it, continue without it: `--new-authority`",
         folder.display()
@@ -193,7 +191,7 @@ fn check_newest_log(survivor: &OfflineRaftState, others: &[SurvivorReport]) -> a
         }
     }
     if survivor.voters == BTreeSet::from([survivor.node]) {
-        let what = "this node is the only voter, so it already has a majority".to_owned();
+        let what = "this node is the only voter, so it already has a majority";
         return Err(refusal(what, format!("start it with {START_COMMAND}")));
     }
     Ok(())
@@ -292,7 +290,7 @@ fn confirm_cluster_name(survivor: &OfflineRaftState, options: &Recover) -> anyho
         "check the plan with `scrapd recover --dry-run`, then run `scrapd recover --confirm {}`",
         identity.name
     );
-    Err(CommandRefusal { what, hint, exit: Exit::Usage }.into())
+    Err(usage(what, hint))
 }
 
 /// Keeps a copy of the databases from before the first change. It serves only for later analysis, not to continue from.

@@ -15,11 +15,11 @@ pub struct CommandRefusal {
     pub exit: Exit,
 }
 
-pub(crate) fn refusal(what: String, hint: impl Into<String>) -> anyhow::Error {
-    CommandRefusal { what, hint: hint.into(), exit: Exit::Failed }.into()
+pub(crate) fn refusal(what: impl Into<String>, hint: impl Into<String>) -> anyhow::Error {
+    CommandRefusal { what: what.into(), hint: hint.into(), exit: Exit::Failed }.into()
 }
 
 /// Returns an error about the command line.
-pub(crate) fn usage(what: String, hint: impl Into<String>) -> anyhow::Error {
-    CommandRefusal { what, hint: hint.into(), exit: Exit::Usage }.into()
+pub(crate) fn usage(what: impl Into<String>, hint: impl Into<String>) -> anyhow::Error {
+    CommandRefusal { what: what.into(), hint: hint.into(), exit: Exit::Usage }.into()
 }
