@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::client::call::{ApiCall, Repeat};
 use crate::client::retry::{AttemptResult, Pause};
-use crate::failure::{CommandFailure, NodeAttempt};
+use crate::failure::{CommandFailure, NodeAttempt, Result};
 
 /// Time limit for one request including all retries, unless `--timeout` is shorter.
 pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(30);
@@ -76,7 +76,7 @@ pub(crate) struct ApiResponse {
 
 impl ApiResponse {
     /// Parses the body as JSON.
-    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, CommandFailure> {
+    pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_slice(&self.body)
             .map_err(|error| invalid_response(&self.server, error.to_string()))
     }
@@ -203,20 +203,17 @@ impl ApiClient {
     }
 
     /// Sends a request and reads the complete response. Returns an error if the cluster rejects it.
-    pub(crate) async fn send(&self, call: &ApiCall) -> Result<ApiResponse, CommandFailure> {
+    pub(crate) async fn send(&self, call: &ApiCall) -> Result<ApiResponse> {
         self.try_servers(call, async |response| self.read(response, call).await).await
     }
 
     /// Sends a request and parses the response as JSON.
-    pub(crate) async fn send_for_json<T: DeserializeOwned>(
-        &self,
-        call: &ApiCall,
-    ) -> Result<T, CommandFailure> {
+    pub(crate) async fn send_for_json<T: DeserializeOwned>(&self, call: &ApiCall) -> Result<T> {
         self.send(call).await?.json()
     }
 
     /// Sends a request whose response is a stream, which the caller reads.
-    pub(crate) async fn open(&self, call: &ApiCall) -> Result<reqwest::Response, CommandFailure> {
+    pub(crate) async fn open(&self, call: &ApiCall) -> Result<reqwest::Response> {
         self.try_servers(call, async |response| {
             if response.status().is_success() {
                 return Ok(AttemptResult::Done(response));
@@ -260,8 +257,8 @@ impl ApiClient {
     async fn try_servers<T>(
         &self,
         call: &ApiCall,
-        judge: impl AsyncFn(reqwest::Response) -> Result<AttemptResult<T>, CommandFailure>,
-    ) -> Result<T, CommandFailure> {
+        judge: impl AsyncFn(reqwest::Response) -> Result<AttemptResult<T>>,
+    ) -> Result<T> {
         if let Some(failure) = self.missing_server_error() {
             return Err(failure);
         }
@@ -353,7 +350,7 @@ impl ApiClient {
         &self,
         response: reqwest::Response,
         call: &ApiCall,
-    ) -> Result<AttemptResult<ApiResponse>, CommandFailure> {
+    ) -> Result<AttemptResult<ApiResponse>> {
         let server = origin(&response);
         let status = response.status();
         let header = |name: &str| {

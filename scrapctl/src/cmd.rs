@@ -71,7 +71,7 @@ use serde::de::DeserializeOwned;
 use crate::cli::{AppCommand, Output, ScrapctlCommand};
 use crate::client::call::ApiCall;
 use crate::client::{ApiClient, without_scheme};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::print::Print;
 use crate::render::text::{LocalClock, span};
 use crate::settings::ScrapctlSettings;
@@ -123,10 +123,7 @@ impl Ctx {
 
     /// Sends a read request. Without a leader, table output falls back to the state of one node and its age; the
     /// formats for programs return an error.
-    pub(crate) async fn read<T: DeserializeOwned>(
-        &self,
-        call: ApiCall,
-    ) -> Result<T, CommandFailure> {
+    pub(crate) async fn read<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T> {
         if self.settings.stale || self.old.get() {
             return self.read_stale(call).await;
         }
@@ -150,7 +147,7 @@ impl Ctx {
         }
     }
 
-    async fn read_stale<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, CommandFailure> {
+    async fn read_stale<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T> {
         let reply = self.client.send(&call.query("stale", true)).await?;
         let value = reply.json()?;
         if !self.old.get() {
@@ -167,7 +164,7 @@ impl Ctx {
 }
 
 /// Runs a command.
-pub(crate) async fn run(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: ScrapctlCommand) -> Result<()> {
     // With `api`, users write the requests themselves.
     let is_own_request = !matches!(command, ScrapctlCommand::Api(_));
     match dispatch(ctx, command).await {
@@ -180,7 +177,7 @@ pub(crate) async fn run(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), Comma
     if ctx.old.get() { Err(CommandFailure::Status(Exit::Unreachable.code())) } else { Ok(()) }
 }
 
-async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFailure> {
+async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<()> {
     match command {
         ScrapctlCommand::Status => status::status(ctx).await,
         ScrapctlCommand::Ls(args) => grain::ls(ctx, &args).await,
@@ -250,7 +247,7 @@ async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<(), CommandFail
     }
 }
 
-async fn dispatch_for_app(ctx: &Ctx, command: AppCommand) -> Result<(), CommandFailure> {
+async fn dispatch_for_app(ctx: &Ctx, command: AppCommand) -> Result<()> {
     match command {
         AppCommand::Update(args) => update::update(ctx, &args).await,
         AppCommand::Rehearse(args) => update::rehearse(ctx, &args).await,

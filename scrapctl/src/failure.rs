@@ -8,6 +8,9 @@ use scrap_schema::id::OperationId;
 use scrap_schema::problem::{Code, Exit, FieldError, Problem};
 use thiserror::Error;
 
+/// The result of a command, or of one of its steps.
+pub(crate) type Result<T, E = CommandFailure> = std::result::Result<T, E>;
+
 /// The reason why a command failed.
 #[derive(Debug, Error)]
 pub(crate) enum CommandFailure {

@@ -36,7 +36,7 @@ use tokio::time::Instant;
 use crate::cli::ScrapctlArgs;
 use crate::client::ApiClient;
 use crate::cmd::Ctx;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::print::Print;
 use crate::render::text::{LocalClock, clean};
 use crate::settings::{ProcessEnvironment, ScrapctlSettings, config, server_cache};
@@ -86,7 +86,7 @@ fn usage_error(error: &clap::Error) -> String {
     text.split('\n').map(clean).collect::<Vec<_>>().join("\n")
 }
 
-fn start(cli: ScrapctlArgs) -> Result<(), CommandFailure> {
+fn start(cli: ScrapctlArgs) -> Result<()> {
     let environment = ProcessEnvironment::read();
     let resolved = config::load(environment.config.as_deref())
         .and_then(|config| settings::resolve(&cli.global, environment, &config));
@@ -126,11 +126,7 @@ fn print_failure(print: &Print, failure: &CommandFailure, verbose: bool) {
     }
 }
 
-async fn run(
-    settings: ScrapctlSettings,
-    print: Print,
-    cli: ScrapctlArgs,
-) -> Result<(), CommandFailure> {
+async fn run(settings: ScrapctlSettings, print: Print, cli: ScrapctlArgs) -> Result<()> {
     let key = server_cache::key(&settings);
     let file = settings.environment.servers_file.clone();
     let mut remembered = server_cache::load(file.as_deref(), &key);

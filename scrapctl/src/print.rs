@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use indicatif::MultiProgress;
 
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::Theme;
 use crate::settings::ScrapctlSettings;
 
@@ -69,7 +69,7 @@ impl Print {
     }
 
     /// Writes text to stdout, with a newline at the end.
-    pub(crate) fn out(&self, text: &str) -> Result<(), CommandFailure> {
+    pub(crate) fn out(&self, text: &str) -> Result<()> {
         self.clear_if_due();
         let mut stdout = io::stdout().lock();
         let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
@@ -81,7 +81,7 @@ impl Print {
     }
 
     /// Writes bytes to stdout unchanged.
-    pub(crate) fn out_bytes(&self, bytes: &[u8]) -> Result<(), CommandFailure> {
+    pub(crate) fn out_bytes(&self, bytes: &[u8]) -> Result<()> {
         let mut stdout = io::stdout().lock();
         stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(CommandFailure::Stdout)
     }

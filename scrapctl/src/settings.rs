@@ -14,7 +14,7 @@ use scrap_wire::{ConnectionString, InvalidConnectionString};
 
 use crate::cli::{ColorWhen, GlobalArgs, Output, ProgressForm};
 use crate::client::SOCKET;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::settings::config::{ConfigFile, Context};
 use crate::settings::local_node::LocalNodes;
 
@@ -149,7 +149,7 @@ pub(crate) fn resolve(
     flags: &GlobalArgs,
     environment: ProcessEnvironment,
     config: &ConfigFile,
-) -> Result<ScrapctlSettings, CommandFailure> {
+) -> Result<ScrapctlSettings> {
     let (servers, origin, pass) = servers(flags, &environment, config)?;
     let plain = environment.no_color || environment.dumb;
     let color = |tty: bool| match flags.color {
@@ -189,7 +189,7 @@ fn servers(
     flags: &GlobalArgs,
     environment: &ProcessEnvironment,
     config: &ConfigFile,
-) -> Result<(Vec<String>, ServerOrigin, Option<ConnectionString>), CommandFailure> {
+) -> Result<(Vec<String>, ServerOrigin, Option<ConnectionString>)> {
     // A context on the command line overrides the whole environment.
     let (server, pass) = match &flags.context {
         Some(_) => (None, None),
@@ -221,7 +221,7 @@ fn servers(
     Ok((nodes.collect(), ServerOrigin::Default, None))
 }
 
-fn read(text: &str, source: &str) -> Result<ConnectionString, CommandFailure> {
+fn read(text: &str, source: &str) -> Result<ConnectionString> {
     text.parse().map_err(|error: InvalidConnectionString| {
         let message = format!("invalid connection string in {source}: {error}");
         let hint = "run `scrapctl token create NAME` on a node of the cluster to get one";
@@ -234,7 +234,7 @@ fn context<'a>(
     flags: &'a GlobalArgs,
     environment: &'a ProcessEnvironment,
     config: &'a ConfigFile,
-) -> Result<Option<(&'a String, &'a Context)>, CommandFailure> {
+) -> Result<Option<(&'a String, &'a Context)>> {
     let named = flags.context.as_ref().or(environment.context.as_ref());
     let Some(name) = named.or(config.current.as_ref()) else { return Ok(None) };
     if let Some(context) = config.contexts.get(name) {
@@ -253,7 +253,7 @@ fn context<'a>(
 }
 
 /// Parses server addresses. Returns an error if there are none.
-pub(crate) fn addresses(texts: &[String]) -> Result<Vec<String>, CommandFailure> {
+pub(crate) fn addresses(texts: &[String]) -> Result<Vec<String>> {
     let texts = texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty());
     let addresses: Vec<String> = texts.map(address).collect::<Result<_, _>>()?;
     if addresses.is_empty() {
@@ -264,7 +264,7 @@ pub(crate) fn addresses(texts: &[String]) -> Result<Vec<String>, CommandFailure>
 
 /// Normalises an address: `ada`, `ada:7272` and `https://ada:7272/` become `https://ada:7272`;
 /// `unix:/run/scrap/scrapd.sock` is unchanged.
-pub(crate) fn address(text: &str) -> Result<String, CommandFailure> {
+pub(crate) fn address(text: &str) -> Result<String> {
     let usage_error = |reason: &str| CommandFailure::Usage {
         message: format!("`{text}` is not the address of a server: {reason}"),
         hint: Some("write `host:port`, such as `ada:7272`".to_owned()),

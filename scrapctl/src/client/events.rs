@@ -9,7 +9,7 @@ use scrap_schema::problem::Code;
 use super::call::ApiCall;
 use super::sse::{Parser, SseMessage};
 use super::{ApiClient, retry};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Time without data after which a stream counts as dead. A node sends a heartbeat every 15 s, so three are missing.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
@@ -54,7 +54,7 @@ impl<'a> Follow<'a> {
     }
 
     /// Returns the next item. Returns an error only if no node can be reached or the request is rejected.
-    pub(crate) async fn next(&mut self) -> Result<FollowedItem, CommandFailure> {
+    pub(crate) async fn next(&mut self) -> Result<FollowedItem> {
         loop {
             while let Some(message) = self.waiting.pop_front() {
                 if let Some(event) = self.parse_item(&message) {
@@ -86,7 +86,7 @@ impl<'a> Follow<'a> {
         Some(FollowedItem::Event(Box::new(event), message.data.clone()))
     }
 
-    async fn connect(&mut self) -> Result<Option<FollowedItem>, CommandFailure> {
+    async fn connect(&mut self) -> Result<Option<FollowedItem>> {
         let mut call = ApiCall::get(&["events"])
             .header("accept", "text/event-stream")
             .query_if("topic", self.filter.topic.as_ref())
@@ -117,7 +117,7 @@ impl<'a> Follow<'a> {
         }
     }
 
-    async fn receive(&mut self) -> Result<(), CommandFailure> {
+    async fn receive(&mut self) -> Result<()> {
         let Some((response, parser)) = &mut self.stream else { return Ok(()) };
         let problem = match tokio::time::timeout(SILENCE_MAX, response.chunk()).await {
             Ok(Ok(Some(chunk))) => match parser.push(&chunk) {

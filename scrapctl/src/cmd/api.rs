@@ -5,10 +5,10 @@ use std::io::Read as _;
 use super::Ctx;
 use crate::cli::{ApiArgs, Method};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Sends the request and prints the response.
-pub(crate) async fn api(ctx: &Ctx, args: ApiArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn api(ctx: &Ctx, args: ApiArgs) -> Result<()> {
     let mut call = to_call(&args)?;
     if let Some(data) = &args.data {
         let bytes = read_body(data)?;
@@ -40,7 +40,7 @@ pub(crate) async fn api(ctx: &Ctx, args: ApiArgs) -> Result<(), CommandFailure> 
 
 /// Creates the request. The path in `args` begins with `/v1`, as in the documentation, and can contain a query. Other
 /// paths, such as `/livez`, are accepted, too.
-fn to_call(args: &ApiArgs) -> Result<ApiCall, CommandFailure> {
+fn to_call(args: &ApiArgs) -> Result<ApiCall> {
     let url = reqwest::Url::parse("http://node")
         .and_then(|base| base.join(&args.path))
         .map_err(|error| CommandFailure::usage(format!("invalid path `{}`: {error}", args.path)))?;
@@ -93,7 +93,7 @@ fn percent_decode(segment: &str) -> String {
 }
 
 /// Returns the body that `--data` describes: stdin for `-`, a file for `@FILE`, otherwise the text itself.
-fn read_body(data: &str) -> Result<Vec<u8>, CommandFailure> {
+fn read_body(data: &str) -> Result<Vec<u8>> {
     if data == "-" {
         let mut bytes = Vec::new();
         std::io::stdin()

@@ -18,14 +18,14 @@ use super::kinds::Object as _;
 use super::names::Named;
 use super::{Ctx, image};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Stores the secret of an application, if it has one.
 pub(super) async fn store_secret(
     ctx: &Ctx,
     manifest: &Manifest,
     values: &PrivateValues,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let Some(name) = app_of(manifest).and_then(|app| app.secret.as_ref()) else { return Ok(()) };
     let secrets: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["secrets"])).await?;
     // A removed grain can have left the secret, with older files of its bound folders.
@@ -73,7 +73,7 @@ pub(super) fn app_of(manifest: &Manifest) -> Option<&App> {
 }
 
 /// Parses a manifest that this program has put together. `source` names the input of the user in errors.
-pub(super) fn parse_manifest(source: &str, document: &Value) -> Result<Manifest, CommandFailure> {
+pub(super) fn parse_manifest(source: &str, document: &Value) -> Result<Manifest> {
     let parsed = parse(source, &document.to_string()).map_err(|errors| {
         let fault =
             |it: FieldError| (source.to_owned(), FieldError { line: None, column: None, ..it });
@@ -83,10 +83,7 @@ pub(super) fn parse_manifest(source: &str, document: &Value) -> Result<Manifest,
 }
 
 /// Returns the manifest of the application with this name, if it exists.
-pub(super) async fn present_grain(
-    ctx: &Ctx,
-    name: &Name,
-) -> Result<Option<Manifest>, CommandFailure> {
+pub(super) async fn present_grain(ctx: &Ctx, name: &Name) -> Result<Option<Manifest>> {
     match ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", name.as_str()])).await {
         Ok(view) if view.spec.app.is_some() => Ok(Some(Grains::manifest(&view))),
         Ok(_) => Err(CommandFailure::usage_with_hint(
@@ -99,7 +96,7 @@ pub(super) async fn present_grain(
 }
 
 /// Returns whether a node of the cluster is older than version 0.1.7.
-pub(super) async fn has_older_nodes(ctx: &Ctx) -> Result<bool, CommandFailure> {
+pub(super) async fn has_older_nodes(ctx: &Ctx) -> Result<bool> {
     let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
     let mut versions = nodes.iter().map(|node| DaemonVersion::parse(&node.status.facts.version));
     Ok(versions.any(|version| version < Some(DaemonVersion::V0_1_7)))
@@ -110,7 +107,7 @@ pub(super) async fn only_network(
     ctx: &Ctx,
     except: Option<&str>,
     hint: &str,
-) -> Result<Option<String>, CommandFailure> {
+) -> Result<Option<String>> {
     let networks: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["networks"])).await?;
     let mut names: Vec<String> = networks.into_iter().map(String::from).collect();
     names.retain(|name| Some(name.as_str()) != except);
@@ -126,7 +123,7 @@ pub(super) async fn default_network(
     ctx: &Ctx,
     except: Option<&str>,
     hint: &str,
-) -> Result<Option<String>, CommandFailure> {
+) -> Result<Option<String>> {
     let network = only_network(ctx, except, hint).await?;
     if network.is_none() {
         ctx.print.note("note: the cluster has no network, so only `scrapctl forward GRAIN PORT` reaches the application");
@@ -135,7 +132,7 @@ pub(super) async fn default_network(
 }
 
 /// Returns the architectures of the nodes that run containers, the most frequent one first.
-pub(super) async fn architectures(ctx: &Ctx) -> Result<Vec<String>, CommandFailure> {
+pub(super) async fn architectures(ctx: &Ctx) -> Result<Vec<String>> {
     let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for status in nodes.into_iter().map(|node| node.status) {
@@ -153,11 +150,7 @@ pub(super) async fn architectures(ctx: &Ctx) -> Result<Vec<String>, CommandFailu
 }
 
 /// Adds the digests to an application. Without `may_pull`, services with a new image stay without one.
-pub(super) async fn pin_images(
-    ctx: &Ctx,
-    manifest: &mut Manifest,
-    may_pull: bool,
-) -> Result<(), CommandFailure> {
+pub(super) async fn pin_images(ctx: &Ctx, manifest: &mut Manifest, may_pull: bool) -> Result<()> {
     let ManifestKind::Grain(spec) = &mut manifest.kind else { return Ok(()) };
     let Some(app) = &mut spec.app else { return Ok(()) };
     let present = present_grain(ctx, &manifest.metadata.name).await?;
@@ -185,11 +178,7 @@ pub(super) async fn pin_images(
 
 /// Pulls an image for the architecture of an application. Other nodes pull what they lack by themselves, but only
 /// voters have the login. So a private image is pulled for all their architectures.
-pub(super) async fn pull_for(
-    ctx: &Ctx,
-    app: &App,
-    image: &str,
-) -> Result<ImageView, CommandFailure> {
+pub(super) async fn pull_for(ctx: &Ctx, app: &App, image: &str) -> Result<ImageView> {
     let all = architectures(ctx).await?;
     let wanted = app.architecture.clone().map_or_else(|| all.clone(), |own| vec![own]);
     let pulled = image::pull(ctx, image, wanted, app).await?;

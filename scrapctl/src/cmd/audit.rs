@@ -7,14 +7,14 @@ use super::event::{begin, keep_newest};
 use super::{Ctx, show};
 use crate::cli::AuditArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::audit;
 
 /// Default number of entries.
 const LIMIT: u32 = 50;
 
 /// Runs `audit`.
-pub(crate) async fn audit(ctx: &Ctx, args: &AuditArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn audit(ctx: &Ctx, args: &AuditArgs) -> Result<()> {
     if args.verify {
         return verify(ctx).await;
     }
@@ -31,7 +31,7 @@ pub(crate) async fn audit(ctx: &Ctx, args: &AuditArgs) -> Result<(), CommandFail
     show::list(ctx, &view.entries, grid, &args.list, "the audit log is empty")
 }
 
-async fn verify(ctx: &Ctx) -> Result<(), CommandFailure> {
+async fn verify(ctx: &Ctx) -> Result<()> {
     let view: AuditView = ctx.read(ApiCall::get(&["audit"]).query("limit", u32::MAX)).await?;
     if let Some(entry) = first_broken_entry(&view.entries) {
         return Err(CommandFailure::Local {

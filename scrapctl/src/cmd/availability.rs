@@ -5,11 +5,11 @@ use scrap_schema::availability::AvailabilityView;
 use super::{Ctx, show};
 use crate::cli::{AvailabilityArgs, Output};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 use crate::render::availability as render;
 
 /// Shows the downtime of all grains in a month, or the outages of one.
-pub(crate) async fn availability(ctx: &Ctx, args: &AvailabilityArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn availability(ctx: &Ctx, args: &AvailabilityArgs) -> Result<()> {
     let Some(grain) = &args.grain else {
         let call = ApiCall::get(&["availability"]).query_if("month", args.month);
         let all: Vec<AvailabilityView> = ctx.read(call).await?;

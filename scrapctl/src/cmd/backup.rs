@@ -22,13 +22,13 @@ use crate::cli::{
     BackupSimulateArgs,
 };
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::backups as render;
 use crate::render::backups::ListedBackup;
 use crate::render::text::{clean, count};
 
 /// Runs a `backup` command.
-pub(super) async fn run(ctx: &Ctx, command: BackupCommand) -> Result<(), CommandFailure> {
+pub(super) async fn run(ctx: &Ctx, command: BackupCommand) -> Result<()> {
     match command {
         BackupCommand::Ls(args) => ls(ctx, &args).await,
         BackupCommand::Now(args) => request(ctx, args.job, false, args.keep).await,
@@ -41,7 +41,7 @@ pub(super) async fn run(ctx: &Ctx, command: BackupCommand) -> Result<(), Command
     }
 }
 
-async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<()> {
     let clock = ctx.clock();
     let Some(grain) = &args.grain else {
         let mut all: Vec<BackupSeriesView> = ctx.read(ApiCall::get(&["backups"])).await?;
@@ -64,12 +64,7 @@ async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<(), CommandFailure> {
 }
 
 /// Requests backups or restore tests, and waits until their targets have no more work.
-async fn request(
-    ctx: &Ctx,
-    args: BackupJobArgs,
-    test: bool,
-    keep: Option<Keep>,
-) -> Result<(), CommandFailure> {
+async fn request(ctx: &Ctx, args: BackupJobArgs, test: bool, keep: Option<Keep>) -> Result<()> {
     let body = BackupBody { grains: args.grains, target: args.target, test, keep };
     let sent = ctx.client.send_for_json(&ApiCall::post(&["backups"]).json(&body)).await;
     let names: Vec<(Noun, &Name)> = body.grains.iter().map(|grain| (GRAIN, grain)).collect();
@@ -122,7 +117,7 @@ async fn request(
     targets.iter().filter(|_| !test).try_for_each(|view| target::check_result(ctx, view))
 }
 
-async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool, CommandFailure> {
+async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool> {
     let all: Vec<TargetView> = ctx.client.send_for_json(&ApiCall::get(&["targets"])).await?;
     Ok(!all.iter().any(|target| target.status.busy && names.contains(&target.metadata.name)))
 }
@@ -143,7 +138,7 @@ fn warn_if_append_only(ctx: &Ctx, target: &TargetView, backup: &Backup) {
     }
 }
 
-async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
+async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<()> {
     let ListedBackup { target, backup, .. } = newest(ctx, &args.grain, &args.choice).await?;
     if backup.inherited {
         return Err(CommandFailure::local_with_hint(
@@ -164,7 +159,7 @@ async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<()> {
     let (grain, all) = (&args.grain, to_delete(ctx, &args.grain, &args.choice).await?);
     let which = match render::distinct_grains(all.iter()).len() {
         grains @ 2.. => format!("{grains} removed grains named {grain}"),
@@ -188,7 +183,7 @@ async fn rm(ctx: &Ctx, args: &BackupRmArgs) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<(), CommandFailure> {
+async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<()> {
     let name = &args.policy;
     let policy: PolicyView = ctx.read_object(POLICY, name, &[]).await?;
     let call = ApiCall::get(&["policies", name.as_str(), "simulation"]).query("for", args.duration);
@@ -208,7 +203,7 @@ async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<(), CommandFai
     Ok(())
 }
 
-async fn key(ctx: &Ctx, args: &BackupKeyArgs) -> Result<(), CommandFailure> {
+async fn key(ctx: &Ctx, args: &BackupKeyArgs) -> Result<()> {
     let present =
         ctx.client.send_for_json::<RecoveryKeyBody>(&ApiCall::get(&["recovery-key"])).await;
     if !args.set {

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::{Ctx, show};
 use crate::cli::{ComposeNewArgs, ListArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::{Theme, Tone, clean};
 
@@ -28,7 +28,7 @@ const COLUMNS: &[Column] = &[
 ];
 const DESCRIPTION_WIDTH: usize = 70;
 
-pub(super) async fn new(ctx: &Ctx, args: ComposeNewArgs) -> Result<(), CommandFailure> {
+pub(super) async fn new(ctx: &Ctx, args: ComposeNewArgs) -> Result<()> {
     let ComposeNewArgs { words, name, owner, catalogue: source } = args;
     let unreadable = |message: String| {
         CommandFailure::local_with_hint(message, "name another URL or directory with `--catalogue`")
@@ -83,7 +83,7 @@ fn grid(entries: &[CatalogueEntry], theme: Theme) -> Grid {
     Grid::new(COLUMNS, entries.iter().map(row).collect())
 }
 
-fn write(project: &NewProjectView) -> Result<(), CommandFailure> {
+fn write(project: &NewProjectView) -> Result<()> {
     let root = Path::new(project.name.as_str());
     // Bound files can contain passwords, too.
     DirBuilder::new().mode(0o700).create(root).map_err(|error| match error.kind() {

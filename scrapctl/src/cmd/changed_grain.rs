@@ -4,16 +4,13 @@ use scrap_schema::api::{GrainState, GrainView, OperationView};
 
 use super::{Ctx, operation};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 use crate::render::text::clean;
 
 /// Returns the operation that ends when a grain runs with its changed manifest. Returns `None` if the grain runs, or
 /// should not run. Waits until the present operation on the grain has ended, because the grain restarts only then. This
 /// applies to starts as well: the present one has the previous manifest.
-pub(crate) async fn start_of(
-    ctx: &Ctx,
-    grain: &str,
-) -> Result<Option<OperationView>, CommandFailure> {
+pub(crate) async fn start_of(ctx: &Ctx, grain: &str) -> Result<Option<OperationView>> {
     let call = ApiCall::get(&["grains", grain]);
     let mut view: GrainView = ctx.client.send_for_json(&call).await?;
     if !view.spec.running {

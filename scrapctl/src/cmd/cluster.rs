@@ -12,7 +12,7 @@ use super::names::NODE;
 use super::{Ctx, git, show, status};
 use crate::cli::{ArmArgs, ClusterCommand, DisarmArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::status::lease_timeouts;
 use crate::render::text::join_names;
 
@@ -22,7 +22,7 @@ const OWNERS_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Runs a `cluster` command.
-pub(crate) async fn run(ctx: &Ctx, command: Option<ClusterCommand>) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: Option<ClusterCommand>) -> Result<()> {
     match command {
         None => status::quorum(ctx).await,
         Some(ClusterCommand::Disarm(args)) => disarm(ctx, args).await,
@@ -33,7 +33,7 @@ pub(crate) async fn run(ctx: &Ctx, command: Option<ClusterCommand>) -> Result<()
     }
 }
 
-async fn disarm(ctx: &Ctx, args: DisarmArgs) -> Result<(), CommandFailure> {
+async fn disarm(ctx: &Ctx, args: DisarmArgs) -> Result<()> {
     let by = ctx.settings.environment.person.clone();
     let body = DisarmBody { node: args.node.clone(), r#for: args.span, by };
     let call = ApiCall::post(&["cluster", "disarm"]).json(&body);
@@ -50,7 +50,7 @@ async fn disarm(ctx: &Ctx, args: DisarmArgs) -> Result<(), CommandFailure> {
     status::print_cluster(ctx, &view)
 }
 
-async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<(), CommandFailure> {
+async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<()> {
     let by = ctx.settings.environment.person.clone();
     let body = ArmBody { node: args.node.clone(), by };
     let call = ApiCall::post(&["cluster", "arm"]).json(&body);
@@ -62,17 +62,13 @@ async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<(), CommandFailure> {
     status::print_cluster(ctx, &view)
 }
 
-async fn change_timing(ctx: &Ctx, preset: Preset) -> Result<(), CommandFailure> {
+async fn change_timing(ctx: &Ctx, preset: Preset) -> Result<()> {
     let call = ApiCall::post(&["cluster", "timing"]).json(&TimingBody { preset });
     let view: ClusterView = ctx.client.send_for_json(&call).await?;
     show::text(ctx, &view, |_| view.lease.iter().map(|it| lease_timeouts(it) + "\n").collect())
 }
 
-async fn change(
-    ctx: &Ctx,
-    call: &ApiCall,
-    node: Option<&Name>,
-) -> Result<ClusterView, CommandFailure> {
+async fn change(ctx: &Ctx, call: &ApiCall, node: Option<&Name>) -> Result<ClusterView> {
     let names: Vec<(Noun, &Name)> = node.into_iter().map(|node| (NODE, node)).collect();
     ctx.with_name_hint(ctx.client.send_for_json(call).await, &names).await
 }
@@ -83,7 +79,7 @@ async fn wait_for_owners(
     mut view: ClusterView,
     left: impl Fn(&ClusterView) -> Vec<Name>,
     state: &str,
-) -> Result<ClusterView, CommandFailure> {
+) -> Result<ClusterView> {
     let end = Instant::now() + OWNERS_LIMIT;
     loop {
         let grains = left(&view);

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{Ctx, app, show};
 use crate::cli::{ComposeCommand, ExecArgs};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 mod folder;
@@ -55,7 +55,7 @@ pub(super) struct LocalProject {
 
 impl LocalProject {
     /// Finds the directory of these compose files. The project cannot read anything outside of `checkout`.
-    pub(super) fn open(files: &[PathBuf], checkout: Option<&Path>) -> Result<Self, CommandFailure> {
+    pub(super) fn open(files: &[PathBuf], checkout: Option<&Path>) -> Result<Self> {
         let first =
             files.first().ok_or_else(|| CommandFailure::usage("no compose file is given"))?;
         let absolute = |path: &Path| {
@@ -90,13 +90,13 @@ impl LocalProject {
     }
 
     /// Returns the name of its grain. Some projects can only be translated together with this grain.
-    pub(super) fn name(&self) -> Result<Name, CommandFailure> {
+    pub(super) fn name(&self) -> Result<Name> {
         let name = scrap_compose::name_of(&self.names, &self.folder_name, &self.folder);
         name.map_or_else(|| Ok(self.read(None)?.name), Ok)
     }
 
     /// Translates the project. `present` is what it replaces.
-    pub(super) fn read(&self, present: Option<&App>) -> Result<Project, CommandFailure> {
+    pub(super) fn read(&self, present: Option<&App>) -> Result<Project> {
         let locate = |remarks: Vec<Remark>| -> Vec<Remark> {
             remarks.into_iter().map(|it| Remark { file: self.locate(&it.file), ..it }).collect()
         };
@@ -110,7 +110,7 @@ impl LocalProject {
     }
 
     /// Returns the manifest that the project has in every cluster.
-    pub(super) fn portable(&self, project: &Project) -> Result<Manifest, CommandFailure> {
+    pub(super) fn portable(&self, project: &Project) -> Result<Manifest> {
         let network = project.wants_network(None).then_some("network-of-the-cluster");
         app::parse_manifest(&self.locate("x-scrap"), &project.document(None, network))
     }
@@ -134,7 +134,7 @@ fn describe(word: &str, remark: &Remark) -> String {
 }
 
 /// Runs a `compose` command.
-pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<(), CommandFailure> {
+pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<()> {
     match command {
         ComposeCommand::Check(args) => check(ctx, &args.files),
         ComposeCommand::New(args) => super::catalogue::new(ctx, args).await,
@@ -145,7 +145,7 @@ pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<(), Comman
 }
 
 /// Checks a project without a cluster.
-fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
+fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<()> {
     let checked = LocalProject::open(files, None).and_then(|local| {
         let mut project = local.read(None)?;
         let manifest = local.portable(&project)?;
@@ -181,7 +181,7 @@ fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<(), CommandFailure> {
 pub(super) async fn read_for_cluster(
     ctx: &Ctx,
     local: &LocalProject,
-) -> Result<(Project, Option<Manifest>), CommandFailure> {
+) -> Result<(Project, Option<Manifest>)> {
     let present = match app::present_grain(ctx, &local.name()?).await {
         // The errors of the project come first.
         Err(failure) => return local.read(None).and(Err(failure)),
@@ -197,7 +197,7 @@ pub(super) async fn manifest_of(
     project: &mut Project,
     present: Option<&Manifest>,
     replace: bool,
-) -> Result<Manifest, CommandFailure> {
+) -> Result<Manifest> {
     if app::has_older_nodes(ctx).await? {
         project.for_older_nodes();
         project.without_copies("upgrade all nodes to version 0.1.7");

@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{Ctx, login, show};
 use crate::cli::{ContextAddArgs, ContextCommand, ListArgs};
 use crate::client::without_scheme;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::Theme;
 use crate::settings::config::{ConfigFile, Context, load, save};
@@ -57,7 +57,7 @@ struct CurrentContext<'a> {
 }
 
 /// Runs a `context` command.
-pub(crate) async fn run(ctx: &Ctx, command: ContextCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: ContextCommand) -> Result<()> {
     let path = ctx.settings.environment.config.clone();
     let mut config = load(path.as_deref())?;
     match command {
@@ -105,7 +105,7 @@ pub(crate) async fn run(ctx: &Ctx, command: ContextCommand) -> Result<(), Comman
 }
 
 /// Creates a context from a connection string, or from new servers for a context that exists.
-fn context(config: &ConfigFile, args: &ContextAddArgs) -> Result<Context, CommandFailure> {
+fn context(config: &ConfigFile, args: &ContextAddArgs) -> Result<Context> {
     let line = match args.servers.as_slice() {
         [only] if only == "-" => {
             let text = std::io::read_to_string(std::io::stdin());
@@ -133,14 +133,14 @@ fn context(config: &ConfigFile, args: &ContextAddArgs) -> Result<Context, Comman
     Ok(Context { servers: addresses(&pass.servers)?, pass: Some(pass.expose_secret()) })
 }
 
-fn config_path(path: Option<PathBuf>) -> Result<PathBuf, CommandFailure> {
+fn config_path(path: Option<PathBuf>) -> Result<PathBuf> {
     path.ok_or_else(|| CommandFailure::Local {
         message: "no path for the configuration file: HOME is not set".to_owned(),
         hint: Some("set SCRAP_CONFIG to a file".to_owned()),
     })
 }
 
-fn find_context_name(config: &ConfigFile, name: &str) -> Result<String, CommandFailure> {
+fn find_context_name(config: &ConfigFile, name: &str) -> Result<String> {
     if config.contexts.contains_key(name) {
         return Ok(name.to_owned());
     }
@@ -151,7 +151,7 @@ fn find_context_name(config: &ConfigFile, name: &str) -> Result<String, CommandF
     Err(CommandFailure::Missing { message: format!("there is no context `{name}`"), hint })
 }
 
-fn ls(ctx: &Ctx, config: &ConfigFile) -> Result<(), CommandFailure> {
+fn ls(ctx: &Ctx, config: &ConfigFile) -> Result<()> {
     let is_current = |name: &str| config.current.as_deref() == Some(name);
     let shown_all: Vec<ContextRow<'_>> = config
         .contexts
@@ -181,7 +181,7 @@ fn ls(ctx: &Ctx, config: &ConfigFile) -> Result<(), CommandFailure> {
     show::list(ctx, &shown_all, grid, &ListArgs::default(), nothing)
 }
 
-fn print_current(ctx: &Ctx, config: Option<&Path>) -> Result<(), CommandFailure> {
+fn print_current(ctx: &Ctx, config: Option<&Path>) -> Result<()> {
     let (context, origin) = match &ctx.settings.origin {
         ServerOrigin::Flag => (None, "--server"),
         ServerOrigin::Environment => (None, "the environment"),

@@ -24,7 +24,7 @@ use scrap_schema::unit::Bytes;
 use super::{Ctx, operation};
 use crate::client::call::ApiCall;
 use crate::client::{retry, upload};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 use crate::settings::ProgressDisplay;
 
@@ -75,7 +75,7 @@ impl Tree {
         grain: &GrainView,
         (index, since): (File, i64),
         sent: Arc<AtomicU64>,
-    ) -> Result<u64, CommandFailure> {
+    ) -> Result<u64> {
         let (original, path) = (self.original.clone(), &self.original.path);
         if path.metadata().map_err(|it| unreadable(path, &it))?.dev() != self.device {
             return Err(unreadable(path, &io::Error::other("its file system was unmounted")));
@@ -109,7 +109,7 @@ impl Tree {
 }
 
 /// Removes a path of a grain with all below it.
-pub(super) async fn remove(ctx: &Ctx, grain: &Name, path: &str) -> Result<(), CommandFailure> {
+pub(super) async fn remove(ctx: &Ctx, grain: &Name, path: &str) -> Result<()> {
     ctx.client
         .send(&tree_call(reqwest::Method::DELETE, grain, path).send_at_most_once())
         .await
@@ -122,7 +122,7 @@ fn tree_call(method: reqwest::Method, grain: &Name, path: &str) -> ApiCall {
 }
 
 /// Writes the index of a path in a grain to a temporary file. It is empty if the path does not exist.
-async fn index(ctx: &Ctx, grain: &Name, path: &str) -> Result<File, CommandFailure> {
+async fn index(ctx: &Ctx, grain: &Name, path: &str) -> Result<File> {
     let unwritable = |error| CommandFailure::unwritable(std::env::temp_dir(), error);
     let cut = |error| {
         CommandFailure::local(format!("cannot list {grain}:{path}: {}", retry::describe(&error)))
@@ -140,9 +140,7 @@ async fn index(ctx: &Ctx, grain: &Name, path: &str) -> Result<File, CommandFailu
 
 impl Data {
     /// Measures the paths of this machine, which are given by their places below `/volumes`.
-    pub(super) fn measure(
-        paths: impl IntoIterator<Item = (String, PathBuf)>,
-    ) -> Result<Self, CommandFailure> {
+    pub(super) fn measure(paths: impl IntoIterator<Item = (String, PathBuf)>) -> Result<Self> {
         let mut originals: Vec<Original> = Vec::new();
         let paths = paths.into_iter().map(|(name, path)| (PathBuf::from(name), path));
         for (name, path) in paths.collect::<BTreeMap<_, _>>() {
@@ -174,12 +172,7 @@ impl Data {
     }
 
     /// Prints what will be copied. Fails if the grain cannot store it.
-    pub(super) fn announce(
-        &self,
-        ctx: &Ctx,
-        grain: &Name,
-        spec: &GrainSpec,
-    ) -> Result<(), CommandFailure> {
+    pub(super) fn announce(&self, ctx: &Ctx, grain: &Name, spec: &GrainSpec) -> Result<()> {
         ctx.print.note(&format!("{} to copy into grain {grain}", self.size().rounded()));
         for Tree { original, extent, .. } in &self.0 {
             let (path, id) = (clean(&original.path.display().to_string()), extent.highest_id);
@@ -222,11 +215,7 @@ impl Data {
     }
 
     /// Returns the index of each copy.
-    pub(super) async fn indexes(
-        &self,
-        ctx: &Ctx,
-        grain: &GrainView,
-    ) -> Result<Vec<File>, CommandFailure> {
+    pub(super) async fn indexes(&self, ctx: &Ctx, grain: &GrainView) -> Result<Vec<File>> {
         let mut all = Vec::new();
         for tree in &self.0 {
             all.push(
@@ -243,7 +232,7 @@ impl Data {
         grain: &GrainView,
         indexes: Vec<File>,
         since: Timestamp,
-    ) -> Result<Option<&Path>, CommandFailure> {
+    ) -> Result<Option<&Path>> {
         let sent: Vec<Arc<AtomicU64>> = self.0.iter().map(|_| Arc::default()).collect();
         let work = async {
             let (since, mut changed) = (since.0 / 1000 - CLOCK_STEP, None);
@@ -267,18 +256,13 @@ impl Data {
         ctx: &Ctx,
         grain: &GrainView,
         since: &mut Timestamp,
-    ) -> Result<Option<&Path>, CommandFailure> {
+    ) -> Result<Option<&Path>> {
         let previous = std::mem::replace(since, self.checkpoint(ctx));
         self.send(ctx, grain, self.indexes(ctx, grain).await?, previous).await
     }
 
     /// Shows the progress. Ends with an error when the grain is lost, which a silent connection does not reveal.
-    async fn watch(
-        &self,
-        ctx: &Ctx,
-        grain: &GrainView,
-        sent: &[Arc<AtomicU64>],
-    ) -> Result<(), CommandFailure> {
+    async fn watch(&self, ctx: &Ctx, grain: &GrainView, sent: &[Arc<AtomicU64>]) -> Result<()> {
         let (size, progress) = (self.size(), ctx.settings.progress);
         let style =
             ProgressStyle::with_template("  {bytes} of at most {total_bytes}, {bytes_per_sec}");

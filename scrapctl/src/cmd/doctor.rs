@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::{Ctx, show};
 use crate::cli::DoctorArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::doctor::{self, NodeFindings};
 use crate::render::text::span;
 
@@ -27,7 +27,7 @@ const SKEW_MAX_MS: u64 = 5000;
 const ON_THE_NODE: &str = "run `scrapd doctor` as root on that machine";
 
 /// Checks all nodes. Returns an error if a check has failed.
-pub(super) async fn doctor(ctx: &Ctx, args: &DoctorArgs) -> Result<(), CommandFailure> {
+pub(super) async fn doctor(ctx: &Ctx, args: &DoctorArgs) -> Result<()> {
     // The checks are needed most while the cluster has no leader.
     let nodes = ctx.client.send_for_json::<Vec<NodeView>>(&get(&["nodes"])).await;
     let nodes = nodes.inspect_err(|failure| {
@@ -56,7 +56,7 @@ fn get(path: &[&str]) -> ApiCall {
     ApiCall::get(path).query("stale", true)
 }
 
-async fn check(ctx: &Ctx, view: &NodeView) -> Result<NodeFindings, CommandFailure> {
+async fn check(ctx: &Ctx, view: &NodeView) -> Result<NodeFindings> {
     let (node, status) = (view.metadata.name.clone(), &view.status);
     let call = ApiCall::get(&["nodes", node.as_str(), "checks"]).send_at_most_once();
     let answer = ctx.client.send_for_json::<NodeChecks>(&call.with_node_limit(ANSWER_WITHIN)).await;
@@ -157,7 +157,7 @@ fn without_specs(mut list: Value) -> Value {
     list
 }
 
-fn write(ctx: &Ctx, file: &Path, bundle: &Value) -> Result<(), CommandFailure> {
+fn write(ctx: &Ctx, file: &Path, bundle: &Value) -> Result<()> {
     if file.as_os_str() == "-" {
         return show::json(ctx, bundle);
     }

@@ -8,19 +8,16 @@ use super::{Ctx, operation, show};
 use crate::cli::{EventsArgs, ListArgs, Output, Since};
 use crate::client::call::ApiCall;
 use crate::client::events::{Follow, FollowFilter, FollowedItem};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::events;
 
 /// Prints past events, or follows new ones.
-pub(crate) async fn events(ctx: &Ctx, args: &EventsArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn events(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
     if args.follow { follow(ctx, args).await } else { list(ctx, args).await }
 }
 
 /// Returns the index after which a list begins, and the time since which it contains everything.
-pub(super) fn begin(
-    ctx: &Ctx,
-    since: Option<&Since>,
-) -> Result<(Option<u64>, Option<Timestamp>), CommandFailure> {
+pub(super) fn begin(ctx: &Ctx, since: Option<&Since>) -> Result<(Option<u64>, Option<Timestamp>)> {
     let clock = ctx.clock();
     Ok(match since {
         None => (None, None),
@@ -39,7 +36,7 @@ pub(super) fn begin(
 }
 
 /// Requests past events. The API selects events only by their index, so those since a time are selected here.
-async fn past_events(ctx: &Ctx, args: &EventsArgs) -> Result<EventsView, CommandFailure> {
+async fn past_events(ctx: &Ctx, args: &EventsArgs) -> Result<EventsView> {
     let (index, time) = begin(ctx, args.since.as_ref())?;
     let limit = if time.is_some() { Some(u32::MAX) } else { args.limit };
     let call = ApiCall::get(&["events"])
@@ -67,7 +64,7 @@ pub(super) fn keep_newest<T>(items: &mut Vec<T>, limit: Option<u32>) {
     drop(items.drain(..items.len().saturating_sub(limit)));
 }
 
-async fn list(ctx: &Ctx, args: &EventsArgs) -> Result<(), CommandFailure> {
+async fn list(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
     let view = past_events(ctx, args).await?;
     let clock = ctx.clock();
     let theme = ctx.print.out_theme();
@@ -90,7 +87,7 @@ async fn list(ctx: &Ctx, args: &EventsArgs) -> Result<(), CommandFailure> {
     }
 }
 
-async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<(), CommandFailure> {
+async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
     match ctx.settings.output {
         Output::Table | Output::Wide | Output::Json => (),
         Output::Yaml | Output::Name | Output::Csv => {

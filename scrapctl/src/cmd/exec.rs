@@ -15,7 +15,7 @@ use crate::cli::{ExecArgs, GrainArgs, ShellArgs};
 use crate::client::call::ApiCall;
 use crate::client::frames::{ExecFrame, ExecFrameParser};
 use crate::client::{REQUEST_LIMIT, upload};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Exit status if `scrapctl` or the cluster failed, not the program. The same as that of `docker run`.
 const FAILED: u8 = 125;
@@ -25,7 +25,7 @@ const NOT_RUN: u8 = 126;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs a program inside a grain.
-pub(crate) async fn exec(ctx: &Ctx, args: ExecArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn exec(ctx: &Ctx, args: ExecArgs) -> Result<()> {
     let result = match run_when_ready(ctx, &args).await {
         Err(failure) => Err(super::upgrade::name_outdated_nodes(ctx, failure).await),
         ended => ended,
@@ -35,7 +35,7 @@ pub(crate) async fn exec(ctx: &Ctx, args: ExecArgs) -> Result<(), CommandFailure
 
 /// Runs a program. If the grain does not run, tries again for the time of `--wait`, but never if the program may have
 /// been started.
-async fn run_when_ready(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
+async fn run_when_ready(ctx: &Ctx, args: &ExecArgs) -> Result<u8> {
     let wait = args.wait.map_or(Duration::ZERO, |wait| Duration::from_millis(wait.ms()));
     let until = Instant::now() + wait;
     let until = ctx.client.deadline().map_or(until, |deadline| deadline.min(until));
@@ -70,7 +70,7 @@ async fn is_stopped(ctx: &Ctx, grain: &Name) -> bool {
 }
 
 /// Opens a shell inside a grain.
-pub(crate) async fn shell(ctx: &Ctx, args: ShellArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn shell(ctx: &Ctx, args: ShellArgs) -> Result<()> {
     let command = match args.command.is_empty() {
         true => vec!["/bin/sh".to_owned(), "-l".to_owned()],
         false => args.command,
@@ -92,7 +92,7 @@ pub(crate) async fn shell(ctx: &Ctx, args: ShellArgs) -> Result<(), CommandFailu
 }
 
 /// Attaches to the console of a grain.
-pub(crate) async fn console(ctx: &Ctx, args: GrainArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn console(ctx: &Ctx, args: GrainArgs) -> Result<()> {
     if !ctx.settings.environment.stdin_tty {
         return Err(CommandFailure::usage(
             "a console needs a terminal, but stdin is not a terminal",
@@ -107,7 +107,7 @@ pub(crate) async fn console(ctx: &Ctx, args: GrainArgs) -> Result<(), CommandFai
 
 /// Converts the result to an exit status. Our own failures get 125 or 126, because the usual exit statuses of
 /// `scrapctl` could be mistaken for those of the program.
-fn exit_with(ctx: &Ctx, result: Result<u8, CommandFailure>) -> Result<(), CommandFailure> {
+fn exit_with(ctx: &Ctx, result: Result<u8>) -> Result<()> {
     match result {
         Ok(0) => Ok(()),
         Ok(status) => Err(CommandFailure::Status(status)),
@@ -142,7 +142,7 @@ pub(super) fn exec_call(grain: &Name, verb: &str) -> ApiCall {
     ApiCall::post(&["grains", grain.as_str(), verb]).header("accept", accept).send_at_most_once()
 }
 
-async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
+async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8> {
     let name = &args.grain.grain;
     let environment = &ctx.settings.environment;
     let terminals = environment.stdin_tty && environment.stdout_tty;
@@ -176,10 +176,7 @@ async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8, CommandFailure> {
 }
 
 /// Prints the output of a program until it ends. Returns its exit status.
-pub(super) async fn print_output(
-    ctx: &Ctx,
-    mut response: reqwest::Response,
-) -> Result<u8, CommandFailure> {
+pub(super) async fn print_output(ctx: &Ctx, mut response: reqwest::Response) -> Result<u8> {
     let mut parser = ExecFrameParser::default();
     let invalid = |error| CommandFailure::local(format!("invalid response from the node: {error}"));
     while let Some(chunk) = response.chunk().await.map_err(connection_lost)? {

@@ -21,9 +21,9 @@ use super::data::waiting;
 use super::{Ctx, files, operation, show, snapshots, update};
 use crate::cli::ExportArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
-pub(super) async fn export(ctx: &Ctx, args: &ExportArgs) -> Result<(), CommandFailure> {
+pub(super) async fn export(ctx: &Ctx, args: &ExportArgs) -> Result<()> {
     let grain = update::application(ctx, &args.grain.grain).await?;
     let (name, shown) = (&grain.metadata.name, args.directory.display());
     let unwritable = |error| CommandFailure::unwritable(&args.directory, error);
@@ -63,7 +63,7 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    async fn write(&self, stop: bool) -> Result<(), CommandFailure> {
+    async fn write(&self, stop: bool) -> Result<()> {
         let mut app = self.grain.spec.app.clone().unwrap_or_default();
         let values = self.secrets(&app).await?;
         self.images(&mut app).await?;
@@ -104,7 +104,7 @@ impl Export<'_> {
     }
 
     /// Returns a path in the project, and creates the directories above it.
-    fn path(&self, relative: &str) -> Result<PathBuf, CommandFailure> {
+    fn path(&self, relative: &str) -> Result<PathBuf> {
         let path = self.folder.join(relative);
         if !is_volume_path(relative)
             || path.ancestors().take_while(|it| *it != self.folder).any(Path::is_symlink)
@@ -120,7 +120,7 @@ impl Export<'_> {
         created.map_err(|error| CommandFailure::unwritable(&path, error)).map(|()| path)
     }
 
-    fn put(&self, relative: &str, content: &[u8], mode: u32) -> Result<(), CommandFailure> {
+    fn put(&self, relative: &str, content: &[u8], mode: u32) -> Result<()> {
         let path = self.path(relative)?;
         let written = File::create_new(&path).and_then(|mut file| {
             file.write_all(content)?;
@@ -130,7 +130,7 @@ impl Export<'_> {
     }
 
     /// Writes the secrets of the cluster, and returns that of the application.
-    async fn secrets(&self, app: &App) -> Result<PrivateValues, CommandFailure> {
+    async fn secrets(&self, app: &App) -> Result<PrivateValues> {
         let mut values = PrivateValues::default();
         for secret in &self.grain.spec.secrets {
             let call = self.download("download").query("path", format!("/run/secrets/{secret}"));
@@ -144,7 +144,7 @@ impl Export<'_> {
     }
 
     /// Writes the images, and adds all volumes that a service gets without naming them to its mounts.
-    async fn images(&self, app: &mut App) -> Result<(), CommandFailure> {
+    async fn images(&self, app: &mut App) -> Result<()> {
         let mut saved = std::collections::BTreeMap::new();
         for (name, service) in app.services.iter_mut().filter(|it| is_service_name(it.0)) {
             let own = self.path(&format!("images/{name}.tar"))?;
@@ -166,7 +166,7 @@ impl Export<'_> {
     }
 
     /// Writes all volumes from one snapshot.
-    async fn volumes(&self) -> Result<(), CommandFailure> {
+    async fn volumes(&self) -> Result<()> {
         let Self { ctx, grain, folder } = self;
         let snapshot = format!("export-{}", ctx.clock().now.0);
         waiting::take_snapshot(ctx, &grain.metadata.name, &snapshot).await?;

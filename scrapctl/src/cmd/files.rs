@@ -17,7 +17,7 @@ use super::snapshots;
 use crate::cli::{FilesRmArgs, GrainFile, PullArgs, PullSource, PushArgs, SnapshotFile};
 use crate::client::call::ApiCall;
 use crate::client::upload::{self, Packed};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 mod unpack;
@@ -31,7 +31,7 @@ pub(super) fn long(call: ApiCall) -> ApiCall {
 }
 
 /// Adds the content of a local file or folder to an upload.
-fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall, CommandFailure> {
+fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall> {
     let from = &args.file;
     let unreadable = |source| CommandFailure::unreadable(from, source);
     // This also checks that the file can be read before any request is sent.
@@ -63,7 +63,7 @@ fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall, CommandFailur
 }
 
 /// Copies a local file or folder into a grain.
-pub(crate) async fn push(ctx: &Ctx, args: PushArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn push(ctx: &Ctx, args: PushArgs) -> Result<()> {
     let (GrainFile { grain, path }, from) = (&args.to, &args.file);
     let call = long(ApiCall::post(&["grains", grain.as_str(), "upload"]).query("path", path));
     let call = with_content(call, &args)?;
@@ -82,11 +82,7 @@ fn name_of(path: &Path) -> Option<String> {
 }
 
 /// Returns the request to an endpoint for a path in a grain, a snapshot or an orphan.
-pub(super) async fn source_call(
-    ctx: &Ctx,
-    source: &PullSource,
-    endpoint: &str,
-) -> Result<ApiCall, CommandFailure> {
+pub(super) async fn source_call(ctx: &Ctx, source: &PullSource, endpoint: &str) -> Result<ApiCall> {
     let (owner, path) = place_of(source);
     let call = match source {
         PullSource::Grain(_) => ApiCall::get(&["grains", owner, endpoint]),
@@ -112,9 +108,9 @@ fn place_of(source: &PullSource) -> (&str, &str) {
 /// Adds similar names to the error for a grain that does not exist.
 pub(super) async fn with_source_hint<T>(
     ctx: &Ctx,
-    read: Result<T, CommandFailure>,
+    read: Result<T>,
     source: &PullSource,
-) -> Result<T, CommandFailure> {
+) -> Result<T> {
     match source {
         PullSource::Grain(file) | PullSource::Snapshot(SnapshotFile { file, .. }) => {
             ctx.with_name_hint(read, &[(GRAIN, &file.grain)]).await
@@ -130,7 +126,7 @@ pub(super) fn accepted_types(target: &Path) -> String {
 }
 
 /// Copies a file or folder out of a grain, a snapshot or an orphan.
-pub(crate) async fn pull(ctx: &Ctx, args: PullArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn pull(ctx: &Ctx, args: PullArgs) -> Result<()> {
     let call = source_call(ctx, &args.from, "download").await?;
     let opened = ctx.client.open(&call.header("accept", accepted_types(&args.file))).await;
     let answer = with_source_hint(ctx, opened, &args.from).await?;
@@ -144,7 +140,7 @@ pub(super) async fn save_download(
     (grain, path): (&str, &str),
     file: PathBuf,
     no_overwrite: bool,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let kind = answer.headers().get("content-type").and_then(|kind| kind.to_str().ok());
     let is_folder = kind == Some("application/x-tar");
     let is_archive = is_folder || kind == Some(PACKED_FILE);
@@ -175,27 +171,19 @@ pub(super) async fn save_download(
 }
 
 /// Writes a download to a new file.
-pub(super) async fn save_file(
-    ctx: &Ctx,
-    answer: reqwest::Response,
-    target: PathBuf,
-) -> Result<(), CommandFailure> {
+pub(super) async fn save_file(ctx: &Ctx, answer: reqwest::Response, target: PathBuf) -> Result<()> {
     copy_to(ctx, answer, PulledFile::create(target, None)?).await.map_err(|it| it.about("a file"))
 }
 
 /// Unpacks a download into a new folder, with the setuid bits and the capabilities of its programs.
-pub(super) async fn save_folder(
-    ctx: &Ctx,
-    answer: reqwest::Response,
-    target: &Path,
-) -> Result<(), CommandFailure> {
+pub(super) async fn save_folder(ctx: &Ctx, answer: reqwest::Response, target: &Path) -> Result<()> {
     unpack::unpack(ctx, answer, target, true, Destination::Mirror)
         .await
         .map_err(|it| it.about("a folder"))
 }
 
 /// Removes a file or a folder of a grain.
-pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<()> {
     let GrainFile { grain, path } = &args.file;
     let GrainView { spec, .. } =
         ctx.json_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
@@ -266,7 +254,7 @@ enum PulledFile {
 impl PulledFile {
     /// Creates a file that gets these permission bits when it is complete. Until then, and if they are unknown, only
     /// its owner can read it, because it can contain a private key.
-    fn create(target: PathBuf, mode: Option<u32>) -> Result<Self, CommandFailure> {
+    fn create(target: PathBuf, mode: Option<u32>) -> Result<Self> {
         let temporary = temporary_path(&target);
         let mut options = std::fs::OpenOptions::new();
         let opened = options.write(true).create_new(true).mode(0o600).open(&temporary);
@@ -274,7 +262,7 @@ impl PulledFile {
         Ok(Self::File { temporary, target, file, mode })
     }
 
-    fn write(&mut self, ctx: &Ctx, bytes: &[u8]) -> Result<(), CommandFailure> {
+    fn write(&mut self, ctx: &Ctx, bytes: &[u8]) -> Result<()> {
         match self {
             Self::Stdout => ctx.print.out_bytes(bytes),
             Self::File { target, file, .. } => {
@@ -283,7 +271,7 @@ impl PulledFile {
         }
     }
 
-    fn finish(mut self) -> Result<(), CommandFailure> {
+    fn finish(mut self) -> Result<()> {
         match &mut self {
             Self::Stdout => Ok(()),
             Self::File { temporary, target, file, mode } => {

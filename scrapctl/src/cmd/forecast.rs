@@ -7,11 +7,11 @@ use super::names::NODE;
 use super::{Ctx, operation, show};
 use crate::cli::{ForecastArgs, ListArgs, Output, RebalanceArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::{clean, count};
 use crate::render::{forecast, operations};
 
-fn refuse_stale(ctx: &Ctx) -> Result<(), CommandFailure> {
+fn refuse_stale(ctx: &Ctx) -> Result<()> {
     match ctx.settings.stale {
         true => Err(CommandFailure::usage_with_hint(
             "this command needs a leader, because only the leader has the reports of the nodes",
@@ -22,7 +22,7 @@ fn refuse_stale(ctx: &Ctx) -> Result<(), CommandFailure> {
 }
 
 /// Shows what the loss of a node or a zone would do to the grains.
-pub(crate) async fn forecast(ctx: &Ctx, args: &ForecastArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn forecast(ctx: &Ctx, args: &ForecastArgs) -> Result<()> {
     refuse_stale(ctx)?;
     let call = ApiCall::get(&["forecast"]).query_if("node", args.node.as_ref());
     let result = ctx.client.send_for_json(&call.query_if("zone", args.zone.as_ref())).await;
@@ -34,7 +34,7 @@ pub(crate) async fn forecast(ctx: &Ctx, args: &ForecastArgs) -> Result<(), Comma
 
 /// Shows the suggested moves, and makes them one after another. Ends at the first one that fails, because the later
 /// ones can need the room that it frees.
-pub(crate) async fn rebalance(ctx: &Ctx, args: &RebalanceArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn rebalance(ctx: &Ctx, args: &RebalanceArgs) -> Result<()> {
     refuse_stale(ctx)?;
     let plan: RebalanceView = ctx.client.send_for_json(&ApiCall::get(&["rebalance"])).await?;
     if args.dry_run || ctx.is_for_people() {
@@ -67,11 +67,7 @@ pub(crate) async fn rebalance(ctx: &Ctx, args: &RebalanceArgs) -> Result<(), Com
 }
 
 /// Migrates a grain, and adds the operation to `ended` when it is over.
-async fn make_move(
-    ctx: &Ctx,
-    step: &MoveView,
-    ended: &mut Vec<OperationView>,
-) -> Result<(), CommandFailure> {
+async fn make_move(ctx: &Ctx, step: &MoveView, ended: &mut Vec<OperationView>) -> Result<()> {
     let body = MigrateBody { to: Some(step.to.clone()), ..MigrateBody::default() };
     let call = ApiCall::post(&["grains", step.grain.as_str(), "migrate"]).json(&body);
     let begun = ctx.client.send_for_json(&call).await?;

@@ -19,7 +19,7 @@ use super::{Ctx, operation};
 use crate::cli::{ForwardArgs, ForwardedPort};
 use crate::client::call::ApiCall;
 use crate::client::upload;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grains;
 
 /// Maximum number of bytes that are read at once.
@@ -28,7 +28,7 @@ const PIECE: usize = 32 << 10;
 const QUEUE: usize = 8;
 
 /// Carries connections until the user presses Ctrl-C.
-pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<()> {
     let interrupted = operation::wait_for_interrupt();
     let grain = &args.grain.grain;
     // Report an unknown or stopped grain now, not at the first connection.
@@ -70,11 +70,7 @@ fn describe_unavailable(grain: &GrainView) -> Option<String> {
 }
 
 /// Opens a port for programs of this machine, and prints its address.
-async fn listen(
-    ctx: &Ctx,
-    grain: &Name,
-    ports: ForwardedPort,
-) -> Result<TcpListener, CommandFailure> {
+async fn listen(ctx: &Ctx, grain: &Name, ports: ForwardedPort) -> Result<TcpListener> {
     let ForwardedPort { local, remote } = ports;
     let failure = |error: std::io::Error| CommandFailure::Local {
         message: format!("cannot accept connections on port {local} of this machine: {error}"),
@@ -88,12 +84,7 @@ async fn listen(
 }
 
 /// Accepts connections and carries all of them at the same time.
-async fn serve(
-    ctx: &Ctx,
-    grain: &Name,
-    listener: &TcpListener,
-    port: u16,
-) -> Result<(), CommandFailure> {
+async fn serve(ctx: &Ctx, grain: &Name, listener: &TcpListener, port: u16) -> Result<()> {
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -150,11 +141,7 @@ async fn read_input(mut client: ReadHalf<'_>, input: mpsc::Sender<std::io::Resul
 }
 
 /// Opens the connection to the program, and writes its answer to the client.
-async fn write_output(
-    ctx: &Ctx,
-    call: &ApiCall,
-    mut client: WriteHalf<'_>,
-) -> Result<(), CommandFailure> {
+async fn write_output(ctx: &Ctx, call: &ApiCall, mut client: WriteHalf<'_>) -> Result<()> {
     let mut response = ctx.client.open(call).await?;
     loop {
         let piece = response.chunk().await.map_err(connection_lost)?;

@@ -9,7 +9,7 @@ use scrap_schema::problem::Exit;
 use super::{Ctx, app};
 use crate::cli::FollowArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 mod checkout;
@@ -18,7 +18,7 @@ mod commit;
 const ROUTE: &[&str] = &["cluster", "git"];
 
 /// Applies the newest commit of a branch, unless the cluster has its result already.
-pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<(), CommandFailure> {
+pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
     let note_if_verbose = |text: &str| {
         if ctx.settings.verbose {
             ctx.print.note(text);
@@ -59,7 +59,7 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<(), CommandFa
 }
 
 /// Removes the last result from the cluster.
-pub(super) async fn unfollow(ctx: &Ctx) -> Result<(), CommandFailure> {
+pub(super) async fn unfollow(ctx: &Ctx) -> Result<()> {
     ctx.client.send(&ApiCall::delete(ROUTE, None)).await?;
     ctx.print.note("the cluster follows no branch unless scrap-git.timer still runs on a voter");
     Ok(())

@@ -14,7 +14,7 @@ use super::{Ctx, operation, show, snapshots, trash};
 use crate::cli::{FailoverArgs, GrainPowerArgs, LsArgs, MigrateArgs, Output, PlaceArgs, RmArgs};
 use crate::client::call::ApiCall;
 use crate::client::{ApiResponse, REQUEST_LIMIT};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::{LocalClock, Theme, clean};
 use crate::render::{grains, place as placement, plan};
 
@@ -24,7 +24,7 @@ const SERVICE_LIMIT: Duration = Duration::from_secs(210);
 const OWNER_LIMIT: Duration = Duration::from_secs(2);
 
 /// Lists grains.
-pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
     let call = ApiCall::get(&["grains"]).query_if("selector", args.selector.as_ref());
     let call = if args.trashed { call.query("trashed", true) } else { call };
     let grains: Vec<GrainView> = ctx.read(call).await?;
@@ -42,7 +42,7 @@ pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
 }
 
 /// Shows the details of a grain.
-pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
+pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<()> {
     let mut view: GrainView = ctx.read_object(GRAIN, grain, &[]).await?;
     if matches!(ctx.settings.output, Output::Json | Output::Yaml) {
         snapshots::add_automatic(ctx, &mut view).await;
@@ -64,12 +64,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> 
 }
 
 /// Starts, stops or restarts one service of a grain.
-async fn power_service(
-    ctx: &Ctx,
-    verb: &str,
-    grain: &Name,
-    service: &str,
-) -> Result<(), CommandFailure> {
+async fn power_service(ctx: &Ctx, verb: &str, grain: &Name, service: &str) -> Result<()> {
     let view: GrainView =
         ctx.json_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
     let stop_timeout =
@@ -84,11 +79,7 @@ async fn power_service(
 }
 
 /// Starts, stops or restarts grains, or one service in each of them.
-pub(crate) async fn power(
-    ctx: &Ctx,
-    verb: &'static str,
-    args: &GrainPowerArgs,
-) -> Result<(), CommandFailure> {
+pub(crate) async fn power(ctx: &Ctx, verb: &'static str, args: &GrainPowerArgs) -> Result<()> {
     if let Some(service) = &args.service {
         for grain in &args.grains.grains {
             power_service(ctx, verb, grain, service).await?;
@@ -108,12 +99,7 @@ pub(crate) async fn power(
 }
 
 /// Moves a grain to the trash, or deletes it permanently.
-pub(super) async fn rm(
-    ctx: &Ctx,
-    args: &RmArgs,
-    noun: Noun,
-    grain: &Name,
-) -> Result<(), CommandFailure> {
+pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun, grain: &Name) -> Result<()> {
     let mut key = grain.to_string();
     let mut read = ctx.client.send(&ApiCall::get(&["grains", &key])).await;
     if args.purge && is_missing(&read) {
@@ -200,12 +186,12 @@ fn purge_question(grain: &GrainView, clock: &LocalClock) -> String {
     question
 }
 
-fn is_missing(read: &Result<ApiResponse, CommandFailure>) -> bool {
+fn is_missing(read: &Result<ApiResponse>) -> bool {
     matches!(read, Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound)
 }
 
 /// Returns the id of the grain with this name in the trash. Returns an error if there are several.
-async fn in_trash(ctx: &Ctx, name: &Name) -> Result<Option<String>, CommandFailure> {
+async fn in_trash(ctx: &Ctx, name: &Name) -> Result<Option<String>> {
     let trashed = trash::all(ctx, |call| call).await?;
     let ids: Vec<String> = trashed
         .into_iter()
@@ -226,9 +212,7 @@ async fn in_trash(ctx: &Ctx, name: &Name) -> Result<Option<String>, CommandFailu
 }
 
 /// Accepts "not found" after a repeated deletion: the first request has succeeded, and only its response was lost.
-pub(crate) fn accept_not_found(
-    answer: Result<ApiResponse, CommandFailure>,
-) -> Result<(), CommandFailure> {
+pub(crate) fn accept_not_found(answer: Result<ApiResponse>) -> Result<()> {
     match answer {
         Err(CommandFailure::Problem { problem, repeated: true, .. })
             if problem.code == Code::NotFound =>
@@ -240,7 +224,7 @@ pub(crate) fn accept_not_found(
 }
 
 /// Prints a grain with all details.
-pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<(), CommandFailure> {
+pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<()> {
     if view.spec.is_volume() {
         return super::volume::show_one(ctx, &view.clone().into());
     }
@@ -254,17 +238,12 @@ pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<(), CommandFailure
 }
 
 /// Asks the user to type a name before data are deleted permanently.
-pub(crate) fn confirm(ctx: &Ctx, question: &str, name: &str) -> Result<(), CommandFailure> {
+pub(crate) fn confirm(ctx: &Ctx, question: &str, name: &str) -> Result<()> {
     confirm_as(ctx, question, name, "--yes")
 }
 
 /// Does the same for a command that needs more than `--yes` from scripts.
-pub(crate) fn confirm_as(
-    ctx: &Ctx,
-    question: &str,
-    name: &str,
-    scripts: &str,
-) -> Result<(), CommandFailure> {
+pub(crate) fn confirm_as(ctx: &Ctx, question: &str, name: &str, scripts: &str) -> Result<()> {
     if !ctx.settings.environment.stdin_tty {
         return Err(CommandFailure::usage_with_hint(
             "this command needs confirmation, but stdin is not a terminal",
@@ -284,10 +263,7 @@ pub(crate) fn confirm_as(
 }
 
 /// Restores grains from the trash.
-pub(crate) async fn undelete(
-    ctx: &Ctx,
-    args: &crate::cli::GrainsArgs,
-) -> Result<(), CommandFailure> {
+pub(crate) async fn undelete(ctx: &Ctx, args: &crate::cli::GrainsArgs) -> Result<()> {
     // The API also succeeds for a grain that is not in the trash, so that clients can repeat the request.
     let trashed: Vec<GrainView> = trash::all(ctx, |call| call).await?;
     for grain in &args.grains {
@@ -305,7 +281,7 @@ pub(crate) async fn undelete(
 }
 
 /// Shows which nodes could run a grain.
-pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<()> {
     let view: PlacementView = match (&args.grain, &args.file) {
         (Some(grain), _) => ctx.read_object(GRAIN, grain, &["placement"]).await?,
         (None, Some(file)) => {
@@ -340,7 +316,7 @@ pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<(), CommandFail
 }
 
 /// Moves a grain to another node.
-pub(crate) async fn migrate(ctx: &Ctx, args: MigrateArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn migrate(ctx: &Ctx, args: MigrateArgs) -> Result<()> {
     let grain = args.grain.grain;
     let (leave_child_datasets, dry_run) = (args.leave_child_datasets, args.dry_run);
     let body = MigrateBody { to: args.to.clone(), leave_child_datasets, dry_run };
@@ -350,7 +326,7 @@ pub(crate) async fn migrate(ctx: &Ctx, args: MigrateArgs) -> Result<(), CommandF
 }
 
 /// Starts a grain from a copy on another node.
-pub(crate) async fn failover(ctx: &Ctx, args: FailoverArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn failover(ctx: &Ctx, args: FailoverArgs) -> Result<()> {
     let grain = args.grain.grain;
     let body = FailoverBody {
         to: args.to.clone(),
@@ -375,7 +351,7 @@ pub(crate) async fn start_or_plan(
     dry_run: bool,
     names: &[(Noun, &Name)],
     wait: crate::cli::WaitArgs,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let reply = ctx.with_name_hint(ctx.client.send(call).await, names).await?;
     if dry_run {
         return show_plan(ctx, &reply.json()?);
@@ -384,12 +360,12 @@ pub(crate) async fn start_or_plan(
 }
 
 /// Prints the plan of a dry run. Returns an error if the request would be rejected, or its operation would wait.
-pub(crate) fn show_plan(ctx: &Ctx, dry: &DryRun) -> Result<(), CommandFailure> {
+pub(crate) fn show_plan(ctx: &Ctx, dry: &DryRun) -> Result<()> {
     show_plan_as(ctx, dry, plan::text)
 }
 
 /// Prints the plan of a dry run for all grains of a node that is off.
-pub(crate) fn show_node_plan(ctx: &Ctx, dry: &DryRun) -> Result<(), CommandFailure> {
+pub(crate) fn show_node_plan(ctx: &Ctx, dry: &DryRun) -> Result<()> {
     show_plan_as(ctx, dry, plan::node_text)
 }
 
@@ -397,7 +373,7 @@ fn show_plan_as(
     ctx: &Ctx,
     dry: &DryRun,
     text: fn(&DryRun, &LocalClock, Theme) -> String,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let clock = ctx.clock();
     show::text(ctx, dry, |theme| text(dry, &clock, theme))?;
     if dry.refused.is_some() {

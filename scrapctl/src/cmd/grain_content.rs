@@ -10,11 +10,11 @@ use super::names::GRAIN;
 use super::{Ctx, grain, show, snapshots};
 use crate::cli::{CloneArgs, RestoreArgs, ServicesArgs, SnapshotArgs, WaitArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::services as render;
 
 /// Lists the services as the init system of the grain reports them.
-pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<()> {
     let name = &args.grain.grain;
     let view: ServicesView = ctx.read_object(GRAIN, name, &["services"]).await?;
     let nothing = "no services are listed; supported init systems are systemd, OpenRC and runit";
@@ -23,7 +23,7 @@ pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<(), Comma
 }
 
 /// Takes a snapshot.
-pub(crate) async fn snapshot(ctx: &Ctx, args: SnapshotArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn snapshot(ctx: &Ctx, args: SnapshotArgs) -> Result<()> {
     let name = args.grain.grain;
     let body = SnapshotBody { name: args.name };
     let call = ApiCall::post(&["grains", name.as_str(), "snapshots"]).json(&body);
@@ -31,7 +31,7 @@ pub(crate) async fn snapshot(ctx: &Ctx, args: SnapshotArgs) -> Result<(), Comman
 }
 
 /// Resets the data of a grain to a snapshot.
-pub(crate) async fn restore(ctx: &Ctx, args: &RestoreArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn restore(ctx: &Ctx, args: &RestoreArgs) -> Result<()> {
     let name = &args.grain.grain;
     let snapshot = snapshots::select(ctx, name, &args.snapshot).await?;
     // Scripts for the first release restore without a terminal and without `--yes`.
@@ -50,7 +50,7 @@ pub(super) async fn restore_or_plan(
     snapshot: &str,
     dry_run: bool,
     wait: WaitArgs,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let body = RestoreBody { snapshot: snapshot.to_owned(), dry_run };
     let call = ApiCall::post(&["grains", name.as_str(), "restore"]).json(&body);
     let begun = grain::start_or_plan(ctx, &call, dry_run, &[(GRAIN, name)], wait).await;
@@ -58,7 +58,7 @@ pub(super) async fn restore_or_plan(
 }
 
 /// Creates a new grain from the data of another one.
-pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<()> {
     let name: Name = args.grain.grain;
     let snapshot = match &args.snapshot {
         Some(text) => Some(snapshots::select(ctx, &name, text).await?),
@@ -81,12 +81,7 @@ pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<(), CommandFailu
 }
 
 /// Adds the most similar name as a hint if there is no snapshot with this name.
-async fn snapshot_hint(
-    ctx: &Ctx,
-    result: Result<(), CommandFailure>,
-    grain: &Name,
-    wanted: &str,
-) -> Result<(), CommandFailure> {
+async fn snapshot_hint(ctx: &Ctx, result: Result<()>, grain: &Name, wanted: &str) -> Result<()> {
     let Err(CommandFailure::Problem { mut problem, server, repeated }) = result else {
         return result;
     };

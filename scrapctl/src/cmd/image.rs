@@ -19,7 +19,7 @@ use super::{Ctx, grain, show};
 use crate::cli::{ImageCommand, ImageRmArgs, ListArgs};
 use crate::client::call::ApiCall;
 use crate::client::{sse, upload};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::clean;
 use crate::settings::ProgressDisplay;
@@ -46,7 +46,7 @@ struct UsedImage<'a> {
 }
 
 /// Runs an `image` command.
-pub(super) async fn run(ctx: &Ctx, command: ImageCommand) -> Result<(), CommandFailure> {
+pub(super) async fn run(ctx: &Ctx, command: ImageCommand) -> Result<()> {
     match command {
         ImageCommand::Ls(list) => ls(ctx, &list).await,
         ImageCommand::Rm(args) => rm(ctx, &args).await,
@@ -82,7 +82,7 @@ fn used_images(grains: &[GrainView]) -> Vec<UsedImage<'_>> {
     all
 }
 
-async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<()> {
     let grains: Vec<GrainView> = ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?;
     let (wanted, name) = (args.image.parse::<ImageReference>().ok(), &args.image);
     let hex = Some(name.trim_start_matches("sha256:")).filter(|it| it.len() >= 6);
@@ -129,7 +129,7 @@ async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<(), CommandFailure> {
     prune(ctx).await
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
     let all = used_images(&grains);
     let row = |it: &UsedImage<'_>| {
@@ -155,7 +155,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
     )
 }
 
-async fn prune(ctx: &Ctx) -> Result<(), CommandFailure> {
+async fn prune(ctx: &Ctx) -> Result<()> {
     let all: Vec<PrunedView> =
         ctx.client.send_for_json(&ApiCall::post(&["images", "prune"])).await?;
     let line = |it: &PrunedView| match (&it.error, it.freed.unwrap_or_default().rounded()) {
@@ -170,11 +170,7 @@ async fn prune(ctx: &Ctx) -> Result<(), CommandFailure> {
 }
 
 /// Uploads an OCI layout or an archive of an image.
-pub(super) async fn import(
-    ctx: &Ctx,
-    path: &Path,
-    architectures: &[String],
-) -> Result<ImageView, CommandFailure> {
+pub(super) async fn import(ctx: &Ctx, path: &Path, architectures: &[String]) -> Result<ImageView> {
     let about = std::fs::metadata(path).map_err(|error| CommandFailure::unreadable(path, error))?;
     let source = match about.is_dir() {
         true => upload::folder(path.to_owned(), upload::Packed::System, Arc::default()),
@@ -189,7 +185,7 @@ pub(super) async fn upload(
     name: &str,
     source: upload::BodySource,
     architectures: &[String],
-) -> Result<ImageView, CommandFailure> {
+) -> Result<ImageView> {
     ctx.print.note(&format!("uploading {}", clean(name)));
     let call = ApiCall::post(&["images"]).query("architectures", architectures.join(","));
     let call = call.streamed(source).send_at_most_once();
@@ -204,7 +200,7 @@ pub(super) async fn pull(
     image: &str,
     architectures: Vec<String>,
     app: &App,
-) -> Result<ImageView, CommandFailure> {
+) -> Result<ImageView> {
     let image: ImageReference =
         image.parse().map_err(|error| CommandFailure::usage(format!("{error}")))?;
     let failed = |why: &str, hint| CommandFailure::Local {

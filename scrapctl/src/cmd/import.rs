@@ -19,7 +19,7 @@ use super::data::{Data, waiting};
 use super::{Ctx, app, compose, grain, image, proxy, show};
 use crate::cli::ImportProjectArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::{clean, span};
 
 mod cutover;
@@ -32,7 +32,7 @@ use cutover::Times;
 use journal::Journal;
 use source::Source;
 
-pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<(), CommandFailure> {
+pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<()> {
     docker::require_local()?;
     let Some(wanted) = &args.project else { return list::list(ctx) };
     let mut source = Source::find(wanted, args.name.as_ref())?;
@@ -80,11 +80,7 @@ pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<(), Co
 }
 
 /// Returns the grain of an earlier attempt. Fails if another one has its name.
-async fn own_grain(
-    ctx: &Ctx,
-    name: &Name,
-    journal: &Journal,
-) -> Result<Option<GrainView>, CommandFailure> {
+async fn own_grain(ctx: &Ctx, name: &Name, journal: &Journal) -> Result<Option<GrainView>> {
     let grain = match waiting::read(ctx, name).await {
         Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
             return Ok(None);
@@ -100,7 +96,7 @@ async fn own_grain(
 }
 
 /// Gives each service the image of its container. A new pull of its tag could upgrade a database.
-async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<(), CommandFailure> {
+async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<()> {
     let (architectures, mut uploaded) =
         (app::architectures(ctx).await?, BTreeMap::<_, ImageView>::new());
     for container in &source.containers {
@@ -138,7 +134,7 @@ async fn run(
     manifest: &Manifest,
     from: (&Source, &Data),
     journal: &mut Journal,
-) -> Result<Option<Times>, CommandFailure> {
+) -> Result<Option<Times>> {
     let name = &manifest.metadata.name;
     ctx.client.send(&ApiCall::post(&["apply"]).json(&[manifest])).await?;
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
@@ -168,7 +164,7 @@ async fn report(
     source: &Source,
     journal: &Journal,
     times: Option<Times>,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     if let Some(container) = source.present()?.iter().find(|it| journal.has_run_again(it)) {
         let message = format!(
             "grain {name} has an earlier import, and container {} has run since",

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Ctx, show};
 use crate::cli::InventoryArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean_json;
 
 /// Group of all nodes.
@@ -54,7 +54,7 @@ struct Inventory {
 }
 
 /// Prints all hosts and groups, or the variables of one host.
-pub(crate) async fn inventory(ctx: &Ctx, args: &InventoryArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn inventory(ctx: &Ctx, args: &InventoryArgs) -> Result<()> {
     let nodes = match ctx.read::<Vec<NodeView>>(ApiCall::get(&["nodes"])).await {
         // A token for the grains of one user cannot list nodes.
         Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::Forbidden => {
@@ -110,7 +110,7 @@ impl Inventory {
         json!(all)
     }
 
-    fn host(&self, name: &str) -> Result<Value, CommandFailure> {
+    fn host(&self, name: &str) -> Result<Value> {
         self.hosts.get(name).cloned().ok_or_else(|| CommandFailure::Missing {
             message: format!("there is no host `{name}` in the inventory"),
             hint: "list all with: scrapctl inventory --list".to_owned(),

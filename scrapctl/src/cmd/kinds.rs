@@ -10,7 +10,7 @@ use scrap_schema::manifest::{Manifest, ManifestForm, Metadata};
 use super::{Ctx, grain, show};
 use crate::cli::{ListArgs, ObjectCommand, WaitArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::Grid;
 use crate::render::text::Theme;
 use crate::render::{grains, networks, nodes, policies, targets, volumes};
@@ -49,10 +49,7 @@ pub(crate) trait Managed: Object {
 }
 
 /// Runs a command for a kind.
-pub(super) async fn run<K: Managed>(
-    ctx: &Ctx,
-    command: ObjectCommand<K>,
-) -> Result<(), CommandFailure> {
+pub(super) async fn run<K: Managed>(ctx: &Ctx, command: ObjectCommand<K>) -> Result<()> {
     match command {
         ObjectCommand::Ls(list) => ls::<K>(ctx, &list).await,
         ObjectCommand::Info(args) => info::<K>(ctx, &args.name).await,
@@ -60,12 +57,12 @@ pub(super) async fn run<K: Managed>(
     }
 }
 
-pub(super) async fn ls<K: Managed>(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+pub(super) async fn ls<K: Managed>(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let all: Vec<K::View> = ctx.read(ApiCall::get(&[K::NOUN.plural])).await?;
     show::list(ctx, &all, |theme| K::grid(&all, theme), list, K::NOTHING)
 }
 
-pub(super) async fn info<K: Managed>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+pub(super) async fn info<K: Managed>(ctx: &Ctx, name: &Name) -> Result<()> {
     let view: K::View = ctx.read_object(K::NOUN, name, &[]).await?;
     let grid = |theme| K::grid(std::slice::from_ref(&view), theme);
     show::one(ctx, &view, |theme| K::info(ctx, &view, theme), grid)
@@ -77,7 +74,7 @@ pub(super) async fn create<K: Object>(
     name: &Name,
     spec: K::Spec,
     others: Vec<Manifest>,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let all: Vec<K::View> = ctx.client.send_for_json(&ApiCall::get(&[K::NOUN.plural])).await?;
     let present = all.iter().map(K::parts).find(|(metadata, _)| metadata.name == *name);
     let (labels, annotations) = Default::default();
@@ -96,11 +93,7 @@ pub(super) async fn create<K: Object>(
 }
 
 /// Removes an object. `remark` ends the note about it.
-pub(super) async fn rm<K: Kind>(
-    ctx: &Ctx,
-    name: &Name,
-    remark: &str,
-) -> Result<(), CommandFailure> {
+pub(super) async fn rm<K: Kind>(ctx: &Ctx, name: &Name, remark: &str) -> Result<()> {
     let path = [K::NOUN.plural, name.as_str()];
     let read = ctx.send_about(K::NOUN, name, &ApiCall::get(&path)).await?;
     grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;

@@ -20,7 +20,7 @@ use super::names::POLICY;
 use super::{Ctx, app, image, operation, trash};
 use crate::cli::{LaunchArgs, LaunchVolume};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 /// Size of a container if `launch` gets none: enough for a whole system with one service. The defaults of manifests are
@@ -29,7 +29,7 @@ const SYSTEM_CPU: MilliCpu = MilliCpu(1000);
 const SYSTEM_MEMORY: Bytes = Bytes(512 << 20);
 
 /// Creates a grain.
-pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<()> {
     let wait = args.wait;
     // With `--image`, the only word is the name.
     let name = args.name.clone().map_or_else(|| args.template.to_string().parse(), Ok);
@@ -92,7 +92,7 @@ fn publish_exposed(args: &mut LaunchArgs) {
 }
 
 /// Gives each `--host` without a port the only published one.
-fn choose_host_ports(args: &mut LaunchArgs) -> Result<(), CommandFailure> {
+fn choose_host_ports(args: &mut LaunchArgs) -> Result<()> {
     let published = args.publish.iter().filter(|it| it.protocol == Protocol::Tcp).map(|it| it.port);
     let published: Vec<u16> = published.collect();
     for (host, port) in args.host.iter_mut().filter(|(_, port)| port.is_none()) {
@@ -118,7 +118,7 @@ fn own_paths(args: &LaunchArgs) -> impl Iterator<Item = &String> {
 }
 
 /// Checks that the values of `--volume` without a name or a path suit the kind of the grain.
-fn check_volumes(args: &LaunchArgs) -> Result<(), CommandFailure> {
+fn check_volumes(args: &LaunchArgs) -> Result<()> {
     if let Some(path) = own_paths(args).next().filter(|_| args.image.is_none()) {
         let hint = format!(
             "the grain keeps all its files; for a shared volume, write `--volume NAME:{path}`"
@@ -151,7 +151,7 @@ async fn image_manifest(
     name: &Name,
     image: &str,
     mut args: LaunchArgs,
-) -> Result<Value, CommandFailure> {
+) -> Result<Value> {
     if app::present_grain(ctx, name).await?.is_some() {
         let hint = format!("choose another name, or change it: scrapctl edit grain {name}");
         return Err(CommandFailure::usage_with_hint(format!("grain {name} exists already"), hint));
@@ -203,7 +203,7 @@ async fn image_manifest(
 }
 
 /// Sets the sizes of an application that the options lack: to `auto`, which is zero, if all nodes support this.
-async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<(), CommandFailure> {
+async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<()> {
     let lacks_size = args.cpu.is_none() || args.memory.is_none() || args.disk.is_none();
     let is_fixed = lacks_size && app::has_older_nodes(ctx).await?;
     let default = if is_fixed { fixed_sizes(app) } else { Amounts::default() };
@@ -222,7 +222,7 @@ async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<(),
 async fn note_missing_limits(ctx: &Ctx, grain: &Name, has_default: bool) {
     let call = ApiCall::get(&["grains", grain.as_str()]);
     // If the request fails, the grain was still created.
-    let read: Result<GrainView, CommandFailure> = ctx.client.send_for_json(&call).await;
+    let read: Result<GrainView> = ctx.client.send_for_json(&call).await;
     let note = match read.map(|view| view.status.limits_error) {
         Err(_) => format!("no node reported whether the limits apply: scrapctl info {grain}"),
         Ok(Some(why)) => format!("the limits of {grain} do not apply: {}", clean(&why)),

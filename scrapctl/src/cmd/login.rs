@@ -11,7 +11,7 @@ use super::operation::has_passed;
 use super::token::parse_connection_string;
 use super::{Ctx, show};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::settings::ServerOrigin;
 use crate::settings::config::{ConfigFile, load, save};
 
@@ -19,7 +19,7 @@ use crate::settings::config::{ConfigFile, load, save};
 const ANSWER: Duration = Duration::from_secs(60);
 
 /// Returns the context that stores the login, its connection string, and the name of the current login.
-fn context(ctx: &Ctx) -> Result<(String, ConnectionString, Option<Name>), CommandFailure> {
+fn context(ctx: &Ctx) -> Result<(String, ConnectionString, Option<Name>)> {
     let pass = ctx.settings.pass.clone();
     let (ServerOrigin::Context(name), Some(pass)) = (&ctx.settings.origin, pass) else {
         return Err(CommandFailure::usage_with_hint(
@@ -44,11 +44,7 @@ fn context(ctx: &Ctx) -> Result<(String, ConnectionString, Option<Name>), Comman
 }
 
 /// Stores a connection string in a context. Does not change the servers of the context.
-fn store_connection_string(
-    ctx: &Ctx,
-    name: &str,
-    pass: &ConnectionString,
-) -> Result<(), CommandFailure> {
+fn store_connection_string(ctx: &Ctx, name: &str, pass: &ConnectionString) -> Result<()> {
     let Some(path) = &ctx.settings.environment.config else {
         return Err(CommandFailure::local("no path for the configuration file: HOME is not set"));
     };
@@ -61,7 +57,7 @@ fn store_connection_string(
 }
 
 /// Ends a login on every node. It is not an error if the login has expired.
-async fn end_login(ctx: &Ctx, token: &Name) -> Result<(), CommandFailure> {
+async fn end_login(ctx: &Ctx, token: &Name) -> Result<()> {
     match ctx.client.send(&ApiCall::delete(&["login", token.as_str()], None)).await {
         Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::Unauthenticated => {
             Ok(())
@@ -71,7 +67,7 @@ async fn end_login(ctx: &Ctx, token: &Name) -> Result<(), CommandFailure> {
 }
 
 /// Logs in.
-pub(crate) async fn login(ctx: &Ctx) -> Result<(), CommandFailure> {
+pub(crate) async fn login(ctx: &Ctx) -> Result<()> {
     let (name, _, before) = context(ctx)?;
     let begin = ApiCall::post(&["login"]).json(&LoginBody::default()).with_node_limit(ANSWER / 2);
     let LoginStarted { url, code, ask } = ctx.client.send_for_json(&begin).await?;
@@ -110,7 +106,7 @@ pub(crate) async fn login(ctx: &Ctx) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn wait_for_approval(ctx: &Ctx, shown: LoginCompletion) -> Result<TokenMade, CommandFailure> {
+async fn wait_for_approval(ctx: &Ctx, shown: LoginCompletion) -> Result<TokenMade> {
     const STILL_PENDING: u16 = 202;
     loop {
         // Any node can continue the login. There is never a second token, because the provider accepts its code only
@@ -124,7 +120,7 @@ async fn wait_for_approval(ctx: &Ctx, shown: LoginCompletion) -> Result<TokenMad
 }
 
 /// Logs out.
-pub(crate) async fn logout(ctx: &Ctx) -> Result<(), CommandFailure> {
+pub(crate) async fn logout(ctx: &Ctx) -> Result<()> {
     let (name, mut pass, token) = context(ctx)?;
     let Some(token) = token else {
         ctx.print.note(&format!("context {name} has no login"));
@@ -138,7 +134,7 @@ pub(crate) async fn logout(ctx: &Ctx) -> Result<(), CommandFailure> {
 }
 
 /// Prints the line with which other users can add this cluster.
-pub(crate) async fn share(ctx: &Ctx) -> Result<(), CommandFailure> {
+pub(crate) async fn share(ctx: &Ctx) -> Result<()> {
     let view: LoginView = ctx.read(ApiCall::get(&["login"])).await?;
     if !ctx.is_for_people() {
         return show::text(ctx, &view, |_| String::new());

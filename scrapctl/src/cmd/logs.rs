@@ -12,7 +12,7 @@ use super::Ctx;
 use super::names::{GRAIN, NODE};
 use crate::cli::{LogsArgs, NodeLogsArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::log_times::LogTimes;
 
 /// Pause before a log that ended is requested again.
@@ -41,7 +41,7 @@ struct StreamEnd {
 }
 
 /// Prints the output of a grain's program.
-pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
     let name = &args.grain.grain;
     if let Some(service) = &args.service {
         require_service(ctx, name, service).await?;
@@ -104,7 +104,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<(), CommandFailu
 }
 
 /// Fails unless the grain is an application with this service.
-async fn require_service(ctx: &Ctx, name: &Name, service: &str) -> Result<(), CommandFailure> {
+async fn require_service(ctx: &Ctx, name: &Name, service: &str) -> Result<()> {
     let read = ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await;
     let view: GrainView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
     let (message, hint) = match view.spec.app {
@@ -124,7 +124,7 @@ async fn print_part(
     name: &Name,
     part: LogPart,
     service: Option<&str>,
-) -> Result<Option<StreamEnd>, CommandFailure> {
+) -> Result<Option<StreamEnd>> {
     let mut call = ApiCall::get(&["grains", name.as_str(), "logs"])
         .header("accept", "text/plain")
         .query_if("tail", part.tail)
@@ -160,7 +160,7 @@ async fn print_part(
 }
 
 /// Prints the log of the daemon on a node.
-pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<()> {
     let name = match &args.node {
         Some(name) => name.clone(),
         None => ctx.client.send_for_json::<ApiInfo>(&ApiCall::get(&[])).await?.node,
@@ -200,7 +200,7 @@ async fn copy(
     mut response: reqwest::Response,
     mut times: Option<LogTimes>,
     mut filter: Option<ServiceFilter>,
-) -> Result<Option<String>, CommandFailure> {
+) -> Result<Option<String>> {
     loop {
         match response.chunk().await {
             Ok(Some(bytes)) => {

@@ -7,10 +7,10 @@ use super::grain::show_one;
 use super::names::GRAIN;
 use crate::cli::MaintenanceArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 /// Begins or ends the maintenance of grains.
-pub(crate) async fn maintenance(ctx: &Ctx, args: &MaintenanceArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn maintenance(ctx: &Ctx, args: &MaintenanceArgs) -> Result<()> {
     let body = MaintenanceBody { r#for: args.span, end: args.end };
     for grain in &args.grains.grains {
         let call = ApiCall::post(&["grains", grain.as_str(), "maintenance"]).json(&body);

@@ -12,7 +12,7 @@ use super::data::bound::{self, FirstData};
 use super::{Ctx, app, changed_grain, compose, operation, show};
 use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::changes;
 
 mod sources;
@@ -36,7 +36,7 @@ pub(super) struct Options {
     pub(super) wait: WaitArgs,
 }
 
-fn read_args(ctx: &Ctx, files: &FilesArgs) -> Result<(Sources, Options), CommandFailure> {
+fn read_args(ctx: &Ctx, files: &FilesArgs) -> Result<(Sources, Options)> {
     let options = Options {
         labels: files.label.iter().cloned().collect(),
         replace: files.replace,
@@ -47,18 +47,14 @@ fn read_args(ctx: &Ctx, files: &FilesArgs) -> Result<(Sources, Options), Command
 }
 
 /// Runs `apply`.
-pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<()> {
     let (sources, options) = read_args(ctx, &args.files)?;
     let ApplyArgs { check_index, dry_run, wait, .. } = *args;
     submit(ctx, &sources, &Options { check_index, dry_run, wait, ..options }).await
 }
 
 /// Applies manifests and projects in one change, and waits for its operations.
-pub(super) async fn submit(
-    ctx: &Ctx,
-    sources: &Sources,
-    options: &Options,
-) -> Result<(), CommandFailure> {
+pub(super) async fn submit(ctx: &Ctx, sources: &Sources, options: &Options) -> Result<()> {
     let Request { call, notices, data, .. } =
         request(ctx, sources, options, options.dry_run).await?;
     let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
@@ -84,7 +80,7 @@ pub(super) async fn finish(
     notices: &[String],
     is_dry: bool,
     wait: WaitArgs,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     print_notes(ctx, applied);
     let print = || {
         show::one(
@@ -131,7 +127,7 @@ fn print_notes(ctx: &Ctx, applied: &ApplyView) {
 /// Prints the warnings about the new manifest of a grain. There are none for users who may not use `apply`.
 pub(super) async fn note_change(ctx: &Ctx, grain: &Manifest) {
     let call = ApiCall::post(&["apply"]).query("dryRun", true).json(&[grain]);
-    let planned: Result<ApplyView, CommandFailure> = ctx.client.send_for_json(&call).await;
+    let planned: Result<ApplyView> = ctx.client.send_for_json(&call).await;
     if let Ok(planned) = planned {
         print_notes(ctx, &planned);
     }
@@ -142,7 +138,7 @@ pub(super) async fn plan(
     ctx: &Ctx,
     sources: &Sources,
     options: &Options,
-) -> Result<(ApplyView, Vec<String>), CommandFailure> {
+) -> Result<(ApplyView, Vec<String>)> {
     let Request { call, notices, secrets, .. } = request(ctx, sources, options, true).await?;
     let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
     for (manifest, values) in &secrets {
@@ -152,7 +148,7 @@ pub(super) async fn plan(
 }
 
 /// Shows what `apply` would change.
-pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<()> {
     let (sources, options) = read_args(ctx, &args.files)?;
     let (applied, notices) = plan(ctx, &sources, &options).await?;
     print_notes(ctx, &applied);
@@ -179,12 +175,7 @@ struct Request {
 }
 
 /// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
-async fn request(
-    ctx: &Ctx,
-    sources: &Sources,
-    options: &Options,
-    is_dry: bool,
-) -> Result<Request, CommandFailure> {
+async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) -> Result<Request> {
     let mut manifests = sources.manifests.clone();
     let (mut secrets, mut notices, mut projects, mut data) = (vec![], vec![], vec![], vec![]);
     for local in &sources.projects {

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::{Ctx, trash};
 use crate::client::ApiResponse;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 pub(crate) const GRAIN: Noun = Grains::NOUN;
 pub(crate) const VOLUME: Noun = Volumes::NOUN;
@@ -46,7 +46,7 @@ impl Ctx {
         noun: Noun,
         name: &Name,
         below: &[&str],
-    ) -> Result<T, CommandFailure> {
+    ) -> Result<T> {
         let mut path = vec![noun.plural, name.as_str()];
         path.extend_from_slice(below);
         self.with_name_hint(self.read(ApiCall::get(&path)).await, &[(noun, name)]).await
@@ -58,7 +58,7 @@ impl Ctx {
         noun: Noun,
         name: &Name,
         call: &ApiCall,
-    ) -> Result<ApiResponse, CommandFailure> {
+    ) -> Result<ApiResponse> {
         self.with_name_hint(self.client.send(call).await, &[(noun, name)]).await
     }
 
@@ -68,16 +68,16 @@ impl Ctx {
         noun: Noun,
         name: &Name,
         call: &ApiCall,
-    ) -> Result<T, CommandFailure> {
+    ) -> Result<T> {
         self.with_name_hint(self.client.send_for_json(call).await, &[(noun, name)]).await
     }
 
     /// If an object does not exist, adds the most similar existing name to the error as a hint.
     pub(crate) async fn with_name_hint<T>(
         &self,
-        result: Result<T, CommandFailure>,
+        result: Result<T>,
         names: &[(Noun, &Name)],
-    ) -> Result<T, CommandFailure> {
+    ) -> Result<T> {
         let failure = match result {
             Ok(value) => return Ok(value),
             Err(failure) => failure,

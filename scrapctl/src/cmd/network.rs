@@ -5,17 +5,17 @@ use scrap_schema::spec::NetworkSpec;
 
 use super::{Ctx, kinds};
 use crate::cli::{NetworkCommand, NetworkCreateArgs};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Runs a `network` command.
-pub(super) async fn run(ctx: &Ctx, command: NetworkCommand) -> Result<(), CommandFailure> {
+pub(super) async fn run(ctx: &Ctx, command: NetworkCommand) -> Result<()> {
     match command {
         NetworkCommand::Create(args) => create(ctx, args).await,
         NetworkCommand::Object(command) => kinds::run(ctx, command).await,
     }
 }
 
-async fn create(ctx: &Ctx, args: NetworkCreateArgs) -> Result<(), CommandFailure> {
+async fn create(ctx: &Ctx, args: NetworkCreateArgs) -> Result<()> {
     let mut spec = NetworkSpec { exclude: args.exclude, ..NetworkSpec::default() };
     for range in args.ranges {
         let family = if range.first().is_ipv4() { &mut spec.v4 } else { &mut spec.v6 };

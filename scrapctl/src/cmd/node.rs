@@ -7,11 +7,11 @@ use super::names::NODE;
 use super::{Ctx, grain, logs, power, show, token};
 use crate::cli::{ConfirmOffArgs, DrainArgs, ListArgs, NodeCommand, NodeRenameArgs, NodeRmArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::{devices, nodes};
 
 /// Runs a `node` command.
-pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<()> {
     match command {
         NodeCommand::Ls(list) => ls(ctx, &list).await,
         NodeCommand::Info(args) => info(ctx, &args.node).await,
@@ -37,25 +37,25 @@ pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<(), CommandFa
     }
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let nodes: Vec<NodeView> = ctx.read(ApiCall::get(&["nodes"])).await?;
     ctx.client.store_node_addresses(&nodes);
     let grid = |theme| nodes::grid(&nodes, theme).with_states(ctx.is_stale());
     show::list(ctx, &nodes, grid, list, "there are no nodes")
 }
 
-async fn devices(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn devices(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let nodes: Vec<NodeView> = ctx.read(ApiCall::get(&["nodes"])).await?;
     let all: Vec<_> = nodes.iter().flat_map(devices::of_node).collect();
     show::list(ctx, &all, |theme| devices::grid(&all, theme), list, "no node has reported a device")
 }
 
-async fn info(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
+async fn info(ctx: &Ctx, node: &Name) -> Result<()> {
     let view: NodeView = ctx.read_object(NODE, node, &[]).await?;
     show_one(ctx, &view)
 }
 
-fn show_one(ctx: &Ctx, view: &NodeView) -> Result<(), CommandFailure> {
+fn show_one(ctx: &Ctx, view: &NodeView) -> Result<()> {
     let clock = ctx.clock();
     show::one(
         ctx,
@@ -66,7 +66,7 @@ fn show_one(ctx: &Ctx, view: &NodeView) -> Result<(), CommandFailure> {
 }
 
 /// Prints the note for people, or the node for programs.
-fn show_changed(ctx: &Ctx, view: &NodeView, note: &str) -> Result<(), CommandFailure> {
+fn show_changed(ctx: &Ctx, view: &NodeView, note: &str) -> Result<()> {
     if ctx.is_for_people() {
         ctx.print.note(note);
         return Ok(());
@@ -74,7 +74,7 @@ fn show_changed(ctx: &Ctx, view: &NodeView, note: &str) -> Result<(), CommandFai
     show_one(ctx, view)
 }
 
-async fn rename(ctx: &Ctx, args: &NodeRenameArgs) -> Result<(), CommandFailure> {
+async fn rename(ctx: &Ctx, args: &NodeRenameArgs) -> Result<()> {
     let (from, to) = (&args.node.node, &args.new);
     let call = ApiCall::post(&["nodes", from.as_str(), "rename"]);
     let call = call.json(&RenameBody { name: to.clone() });
@@ -83,7 +83,7 @@ async fn rename(ctx: &Ctx, args: &NodeRenameArgs) -> Result<(), CommandFailure> 
     show_changed(ctx, &view, &note)
 }
 
-async fn drain(ctx: &Ctx, args: DrainArgs) -> Result<(), CommandFailure> {
+async fn drain(ctx: &Ctx, args: DrainArgs) -> Result<()> {
     let node = args.node.node;
     let body = DrainBody { dry_run: args.dry_run };
     let call = ApiCall::post(&["nodes", node.as_str(), "drain"]).json(&body);
@@ -91,7 +91,7 @@ async fn drain(ctx: &Ctx, args: DrainArgs) -> Result<(), CommandFailure> {
 }
 
 /// Sends a request that only names the node and the action. Then prints the name of the node, followed by `result`.
-async fn change(ctx: &Ctx, node: &Name, action: &str, result: &str) -> Result<(), CommandFailure> {
+async fn change(ctx: &Ctx, node: &Name, action: &str, result: &str) -> Result<()> {
     let call = ApiCall::post(&["nodes", node.as_str(), action]);
     let view: NodeView = ctx.json_about(NODE, node, &call).await?;
     show_changed(ctx, &view, &format!("{} {result}", view.metadata.name))
@@ -99,7 +99,7 @@ async fn change(ctx: &Ctx, node: &Name, action: &str, result: &str) -> Result<()
 
 /// Reports to the cluster that an unresponsive node is off. If it is not off, a grain can run twice. So this function
 /// first shows the consequences, and asks the user to type the name of the node.
-async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFailure> {
+async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<()> {
     let node = &args.node.node;
     let path = ["nodes", node.as_str(), "confirm-off"];
     let by = ctx.settings.environment.person.clone();
@@ -130,13 +130,13 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<(), CommandFail
     show_changed(ctx, &view, &lines.concat().join("\n  - "))
 }
 
-async fn fence_test(ctx: &Ctx, node: &Name) -> Result<(), CommandFailure> {
+async fn fence_test(ctx: &Ctx, node: &Name) -> Result<()> {
     let call = ApiCall::post(&["nodes", node.as_str(), "fence-test"]);
     let test: FenceTest = ctx.json_about(NODE, node, &call).await?;
     show::text(ctx, &test, |_| nodes::fence_test(&test))
 }
 
-async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<()> {
     let node = &args.node.node;
     let path = ["nodes", node.as_str()];
     let response = ctx.send_about(NODE, node, &ApiCall::get(&path)).await?;

@@ -16,7 +16,7 @@ use super::kinds::{self, Managed, Object};
 use super::{Ctx, grain, show};
 use crate::cli::{NotifyAddArgs, NotifyCommand, ObjectCommand};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grains::field;
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::{Theme, Tone};
@@ -31,7 +31,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 /// Runs a `notify` command.
-pub(crate) async fn run(ctx: &Ctx, command: NotifyCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: NotifyCommand) -> Result<()> {
     match command {
         NotifyCommand::Add(args) => add(ctx, args).await,
         NotifyCommand::Test { notifier: Some(name) } => {
@@ -47,7 +47,7 @@ pub(crate) async fn run(ctx: &Ctx, command: NotifyCommand) -> Result<(), Command
 }
 
 /// Returns the name of the secret that `add` creates for a notifier.
-fn secret_of(notifier: &Name) -> Result<Name, CommandFailure> {
+fn secret_of(notifier: &Name) -> Result<Name> {
     let too_long = |_| {
         CommandFailure::usage_with_hint(
             format!("the name `{notifier}` is too long"),
@@ -57,7 +57,7 @@ fn secret_of(notifier: &Name) -> Result<Name, CommandFailure> {
     format!("notifier-{notifier}").parse().map_err(too_long)
 }
 
-async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<(), CommandFailure> {
+async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
     let NotifyAddArgs { name, service, url, header, to, from, body } = args;
     let spec = NotifierSpec { service, secret: secret_of(&name)?, to, from, body };
     if let Some(fault) = spec.validate().into_iter().next() {
@@ -104,7 +104,7 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<(), CommandFailure> {
     test(ctx, &[view]).await
 }
 
-async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, name: &Name) -> Result<()> {
     let view: NotifierView = ctx.read_object(Notifiers::NOUN, name, &[]).await?;
     kinds::rm::<Notifiers>(ctx, name, "").await?;
     let (secret, others): (_, Vec<NotifierView>) =
@@ -125,7 +125,7 @@ async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
 }
 
 /// Lets every voter send a message to each of these notifiers.
-async fn test(ctx: &Ctx, notifiers: &[NotifierView]) -> Result<(), CommandFailure> {
+async fn test(ctx: &Ctx, notifiers: &[NotifierView]) -> Result<()> {
     if notifiers.is_empty() {
         return Err(CommandFailure::usage_with_hint(
             "there are no notifiers",

@@ -14,19 +14,19 @@ use super::kinds::Object;
 use super::{Ctx, app, changed_grain, manifest, operation, show};
 use crate::cli::{EditArgs, GetArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::Grid;
 use crate::render::text::Theme;
 
 /// Prints objects.
-pub(crate) async fn get(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn get(ctx: &Ctx, args: &GetArgs) -> Result<()> {
     for_each_kind!(|K| if args.kind == K::NOUN {
         get_kind::<K>(ctx, args).await?
     });
     Ok(())
 }
 
-async fn get_kind<K: Object>(ctx: &Ctx, args: &GetArgs) -> Result<(), CommandFailure> {
+async fn get_kind<K: Object>(ctx: &Ctx, args: &GetArgs) -> Result<()> {
     let noun = K::NOUN;
     let objects: Vec<K::View> = match &args.name {
         Some(name) => vec![ctx.read_object(noun, name, &[]).await?],
@@ -46,7 +46,7 @@ fn print<S: Serialize>(
     args: &GetArgs,
     items: &[S],
     grid: impl FnOnce(Theme) -> Grid,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     match (ctx.settings.output, items) {
         (Output::Json, [only]) if args.name.is_some() => show::json(ctx, only),
         (Output::Yaml, _) => show::manifests(ctx, items),
@@ -59,14 +59,14 @@ fn print<S: Serialize>(
 }
 
 /// Opens a manifest in an editor and applies the changes.
-pub(crate) async fn edit(ctx: &Ctx, args: &EditArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn edit(ctx: &Ctx, args: &EditArgs) -> Result<()> {
     for_each_kind!(|K| if args.kind == K::NOUN {
         edit_kind::<K>(ctx, &args.name).await?
     });
     Ok(())
 }
 
-async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<()> {
     let noun = K::NOUN;
     let path = [noun.plural, name.as_str()];
     let reply = ctx.send_about(noun, name, &ApiCall::get(&path)).await?;
@@ -119,7 +119,7 @@ fn has_other_text(file: &Path, before: &str) -> bool {
 }
 
 /// Returns the changed manifest, or `None` if nothing was changed.
-fn changed_manifest(before: &Manifest, file: &PathBuf) -> Result<Option<Manifest>, CommandFailure> {
+fn changed_manifest(before: &Manifest, file: &PathBuf) -> Result<Option<Manifest>> {
     let manifests = manifest::read(std::slice::from_ref(file), false)?;
     let [after] = <[Manifest; 1]>::try_from(manifests).map_err(|all| {
         CommandFailure::usage(format!("expected one manifest, found {}", all.len()))
@@ -138,7 +138,7 @@ fn changed_manifest(before: &Manifest, file: &PathBuf) -> Result<Option<Manifest
 }
 
 /// Creates a file with an unpredictable name that only this user can read.
-fn create_edit_file(noun: Noun, name: &Name, text: &str) -> Result<PathBuf, CommandFailure> {
+fn create_edit_file(noun: Noun, name: &Name, text: &str) -> Result<PathBuf> {
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt as _;
     let unique = uuid::Uuid::now_v7().simple();
@@ -154,7 +154,7 @@ fn create_edit_file(noun: Noun, name: &Name, text: &str) -> Result<PathBuf, Comm
 }
 
 /// Runs the editor. Its command may contain arguments, separated by spaces. It is not interpreted by a shell.
-fn run_editor(ctx: &Ctx, file: &Path) -> Result<(), CommandFailure> {
+fn run_editor(ctx: &Ctx, file: &Path) -> Result<()> {
     // Ctrl-C can be a command of the editor. Without a handler, it would end this process.
     let _interrupted = operation::wait_for_interrupt();
     let editor = ctx.settings.environment.editor.as_deref().unwrap_or("vi");
@@ -173,7 +173,7 @@ fn run_editor(ctx: &Ctx, file: &Path) -> Result<(), CommandFailure> {
 }
 
 /// Prints the description of a manifest field.
-pub(crate) fn explain(ctx: &Ctx, field: &str) -> Result<(), CommandFailure> {
+pub(crate) fn explain(ctx: &Ctx, field: &str) -> Result<()> {
     let explanation = schema::explain(field)
         .map_err(|error| CommandFailure::Usage { message: error.detail, hint: Some(error.hint) })?;
     let text = |_: Theme| Explanation::to_string(&explanation);

@@ -10,7 +10,7 @@ use scrap_schema::time::Timestamp;
 use super::{Ctx, show};
 use crate::cli::{OpCommand, OpLsArgs, OpState, Output, WaitArgs};
 use crate::client::call::ApiCall;
-use crate::failure::{CommandFailure, LogEnd};
+use crate::failure::{CommandFailure, LogEnd, Result};
 use crate::render::operations;
 
 mod follow;
@@ -32,7 +32,7 @@ const SEARCHED_LOG_LINES: usize = 1_000;
 const DETAILS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Runs an `op` command.
-pub(crate) async fn run(ctx: &Ctx, command: OpCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: OpCommand) -> Result<()> {
     match command {
         OpCommand::Ls(args) => ls(ctx, &args).await,
         OpCommand::Attach(args) => {
@@ -49,7 +49,7 @@ pub(crate) async fn run(ctx: &Ctx, command: OpCommand) -> Result<(), CommandFail
     }
 }
 
-async fn ls(ctx: &Ctx, args: &OpLsArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, args: &OpLsArgs) -> Result<()> {
     let state = args.state.map(|state| match state {
         OpState::Running => OperationState::Running,
         OpState::Succeeded => OperationState::Succeeded,
@@ -64,11 +64,7 @@ async fn ls(ctx: &Ctx, args: &OpLsArgs) -> Result<(), CommandFailure> {
 }
 
 /// Follows operations until they end and prints their results, or prints their ids with `--no-wait`.
-pub(crate) async fn finish(
-    ctx: &Ctx,
-    begun: Vec<OperationView>,
-    wait: WaitArgs,
-) -> Result<(), CommandFailure> {
+pub(crate) async fn finish(ctx: &Ctx, begun: Vec<OperationView>, wait: WaitArgs) -> Result<()> {
     finish_in_state(ctx, begun, wait, OperationState::Succeeded, None).await
 }
 
@@ -77,7 +73,7 @@ pub(crate) async fn finish_start(
     ctx: &Ctx,
     begun: Vec<OperationView>,
     wait: WaitArgs,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     finish_in_state(ctx, begun, wait, OperationState::Succeeded, Some(START_LIMIT)).await
 }
 
@@ -87,7 +83,7 @@ async fn finish_in_state(
     wait: WaitArgs,
     wanted: OperationState,
     limit: Option<Duration>,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     if wait.no_wait {
         return print_begun(ctx, &begun);
     }
@@ -112,7 +108,7 @@ pub(crate) async fn check_ended(
     ctx: &Ctx,
     ended: Vec<OperationView>,
     wanted: OperationState,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let operations: Vec<OperationView> =
         ended.into_iter().filter(|operation| operation.state != wanted).collect();
     if operations.is_empty() {
@@ -221,7 +217,7 @@ fn time_on_target(operation: &OperationView) -> Option<Range<Timestamp>> {
     Some(start.began..end)
 }
 
-fn print_begun(ctx: &Ctx, begun: &[OperationView]) -> Result<(), CommandFailure> {
+fn print_begun(ctx: &Ctx, begun: &[OperationView]) -> Result<()> {
     match ctx.settings.output {
         Output::Table | Output::Wide => {
             let ids: String = begun.iter().map(|operation| format!("{}\n", operation.id)).collect();
@@ -232,7 +228,7 @@ fn print_begun(ctx: &Ctx, begun: &[OperationView]) -> Result<(), CommandFailure>
 }
 
 /// Prints one operation alone and several as a list, because the user asked for one or several.
-fn print_views(ctx: &Ctx, views: &[OperationView]) -> Result<(), CommandFailure> {
+fn print_views(ctx: &Ctx, views: &[OperationView]) -> Result<()> {
     let clock = ctx.clock();
     let grid = |theme| operations::grid(views, &clock, theme);
     match views {

@@ -13,14 +13,14 @@ use crate::cli::{
     ListArgs, OrphanCommand, OrphanCopyArgs, OrphanDecisionArgs, OrphanForkArgs, WaitArgs,
 };
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::orphans;
 
 /// Time limit for a node to compare or mount an orphan, which can take long.
 const SLOW: Duration = Duration::from_secs(60);
 
 /// Runs an `orphan` command.
-pub(crate) async fn run(ctx: &Ctx, command: OrphanCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: OrphanCommand) -> Result<()> {
     match command {
         OrphanCommand::Ls(list) => ls(ctx, &list).await,
         OrphanCommand::Info(args) => info(ctx, &args.id).await,
@@ -34,7 +34,7 @@ pub(crate) async fn run(ctx: &Ctx, command: OrphanCommand) -> Result<(), Command
     }
 }
 
-async fn fork(ctx: &Ctx, args: OrphanForkArgs) -> Result<(), CommandFailure> {
+async fn fork(ctx: &Ctx, args: OrphanForkArgs) -> Result<()> {
     let body = ForkBody {
         name: args.new,
         like: args.like,
@@ -46,7 +46,7 @@ async fn fork(ctx: &Ctx, args: OrphanForkArgs) -> Result<(), CommandFailure> {
     start_operation(ctx, &call, args.dry_run, args.wait).await
 }
 
-async fn promote(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<(), CommandFailure> {
+async fn promote(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
     let id = args.orphan.id;
     let path = ["orphans", id.as_str(), "promote"];
     if !args.dry_run && !args.yes {
@@ -62,7 +62,7 @@ async fn promote(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<(), CommandFailu
     start_operation(ctx, &call, args.dry_run, args.wait).await
 }
 
-async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<(), CommandFailure> {
+async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
     let id = args.orphan.id;
     let path = ["orphans", id.as_str(), "discard"];
     if !args.dry_run && !args.yes {
@@ -78,12 +78,7 @@ async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<(), CommandFailu
     start_operation(ctx, &call, args.dry_run, args.wait).await
 }
 
-async fn start_operation(
-    ctx: &Ctx,
-    call: &ApiCall,
-    dry_run: bool,
-    wait: WaitArgs,
-) -> Result<(), CommandFailure> {
+async fn start_operation(ctx: &Ctx, call: &ApiCall, dry_run: bool, wait: WaitArgs) -> Result<()> {
     let reply = with_id_hint(ctx.client.send(call).await)?;
     if dry_run {
         return grain::show_plan(ctx, &reply.json()?);
@@ -91,7 +86,7 @@ async fn start_operation(
     operation::finish(ctx, vec![reply.json()?], wait).await
 }
 
-async fn get_orphan(ctx: &Ctx, id: &str) -> Result<OrphanView, CommandFailure> {
+async fn get_orphan(ctx: &Ctx, id: &str) -> Result<OrphanView> {
     with_id_hint(ctx.read(ApiCall::get(&["orphans", id])).await)
 }
 
@@ -108,7 +103,7 @@ fn local_user(ctx: &Ctx) -> Option<String> {
     (!plain.is_empty()).then_some(plain)
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let orphans: Vec<OrphanView> = ctx.read(ApiCall::get(&["orphans"])).await?;
     let clock = ctx.clock();
     let grid = |theme| orphans::grid(&orphans, &clock, theme);
@@ -116,7 +111,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
 }
 
 /// Adds a hint to the error for an orphan that does not exist.
-fn with_id_hint<T>(mut read: Result<T, CommandFailure>) -> Result<T, CommandFailure> {
+fn with_id_hint<T>(mut read: Result<T>) -> Result<T> {
     if let Err(CommandFailure::Problem { problem, .. }) = &mut read
         && problem.code == Code::NotFound
     {
@@ -125,14 +120,14 @@ fn with_id_hint<T>(mut read: Result<T, CommandFailure>) -> Result<T, CommandFail
     read
 }
 
-async fn diff(ctx: &Ctx, id: &str, limit: Option<u64>) -> Result<(), CommandFailure> {
+async fn diff(ctx: &Ctx, id: &str, limit: Option<u64>) -> Result<()> {
     let call =
         ApiCall::get(&["orphans", id, "diff"]).query_if("limit", limit).with_node_limit(SLOW);
     let diff: OrphanDiff = with_id_hint(ctx.client.send_for_json(&call).await)?;
     show::text(ctx, &diff, |theme| orphans::diff(&diff, theme))
 }
 
-async fn copy(ctx: &Ctx, args: OrphanCopyArgs) -> Result<(), CommandFailure> {
+async fn copy(ctx: &Ctx, args: OrphanCopyArgs) -> Result<()> {
     let OrphanCopyArgs { orphan, path, exclude, all, dry_run } = args;
     let grain = name(&get_orphan(ctx, &orphan.id).await?);
     let body = OrphanCopyBody { path, exclude, all, dry_run };
@@ -146,7 +141,7 @@ async fn copy(ctx: &Ctx, args: OrphanCopyArgs) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn mount(ctx: &Ctx, id: &str) -> Result<(), CommandFailure> {
+async fn mount(ctx: &Ctx, id: &str) -> Result<()> {
     let call = ApiCall::post(&["orphans", id, "view"]).with_node_limit(SLOW);
     let mount: OrphanMount = with_id_hint(ctx.client.send_for_json(&call).await)?;
     show::text(ctx, &mount, |_| orphans::mount(&mount))?;
@@ -154,14 +149,14 @@ async fn mount(ctx: &Ctx, id: &str) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn unmount(ctx: &Ctx, id: &str) -> Result<(), CommandFailure> {
+async fn unmount(ctx: &Ctx, id: &str) -> Result<()> {
     let call = ApiCall::delete(&["orphans", id, "view"], None).with_node_limit(SLOW);
     with_id_hint(ctx.client.send(&call).await)?;
     ctx.print.note("the orphan is unmounted");
     Ok(())
 }
 
-async fn info(ctx: &Ctx, id: &str) -> Result<(), CommandFailure> {
+async fn info(ctx: &Ctx, id: &str) -> Result<()> {
     let view = get_orphan(ctx, id).await?;
     let clock = ctx.clock();
     show::one(

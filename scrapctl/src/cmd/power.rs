@@ -11,7 +11,7 @@ use super::names::NODE;
 use super::{Ctx, show};
 use crate::cli::{PowerArgs, PowerEvent, WakeArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Part of the runtime that is left for the shutdown of the machine.
 const SHUTDOWN_RESERVE: Duration = Duration::from_secs(60);
@@ -23,7 +23,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Reports an event of a UPS. For a low battery, waits until the node may shut down.
-pub(super) async fn report(ctx: &Ctx, args: &PowerArgs) -> Result<(), CommandFailure> {
+pub(super) async fn report(ctx: &Ctx, args: &PowerArgs) -> Result<()> {
     let runtime = args.runtime.map(|runtime| Duration::from_millis(runtime.ms()));
     let wait = runtime.map_or(WAIT_WITHOUT_RUNTIME, |left| left.saturating_sub(SHUTDOWN_RESERVE));
     let end = Instant::now() + wait;
@@ -52,7 +52,7 @@ pub(super) async fn report(ctx: &Ctx, args: &PowerArgs) -> Result<(), CommandFai
 }
 
 /// Returns the node on this machine. Over the network, any node can answer.
-async fn this_node(ctx: &Ctx) -> Result<Name, CommandFailure> {
+async fn this_node(ctx: &Ctx) -> Result<Name> {
     if !ctx.client.is_local() {
         return Err(CommandFailure::usage_with_hint(
             "the node is missing, and scrapctl does not use the socket of a node on this machine",
@@ -62,16 +62,12 @@ async fn this_node(ctx: &Ctx) -> Result<Name, CommandFailure> {
     Ok(ctx.client.send_for_json::<ApiInfo>(&ApiCall::get(&[])).await?.node)
 }
 
-async fn send_in_time(ctx: &Ctx, call: &ApiCall) -> Result<NodeView, CommandFailure> {
+async fn send_in_time(ctx: &Ctx, call: &ApiCall) -> Result<NodeView> {
     let answer = timeout_at(Instant::now() + ANSWER_WITHIN, ctx.client.send_for_json(call)).await;
     answer.unwrap_or_else(|_| Err(gives_up("the cluster does not answer")))
 }
 
-async fn wait_for_grains(
-    ctx: &Ctx,
-    mut view: NodeView,
-    end: Instant,
-) -> Result<NodeView, CommandFailure> {
+async fn wait_for_grains(ctx: &Ctx, mut view: NodeView, end: Instant) -> Result<NodeView> {
     let node = view.metadata.name.clone();
     let mut shown = String::new();
     while !view.status.shutdown_waits_for.is_empty() {
@@ -101,7 +97,7 @@ fn gives_up(why: &str) -> CommandFailure {
 }
 
 /// Lets a node send the packet that wakes another one.
-pub(super) async fn wake(ctx: &Ctx, args: &WakeArgs) -> Result<(), CommandFailure> {
+pub(super) async fn wake(ctx: &Ctx, args: &WakeArgs) -> Result<()> {
     let node = &args.node.node;
     let call = ApiCall::post(&["nodes", node.as_str(), "wake"]).json(&WakeBody { mac: args.mac });
     let sent: WakeView = ctx.json_about(NODE, node, &call).await?;

@@ -18,7 +18,7 @@ use super::kinds::Object as _;
 use super::{Ctx, app, launch, manifest, show};
 use crate::cli::{ListArgs, ProxyCommand, ProxyCreateArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::routes as render;
 
 /// The tag gets the corrections of this version with `scrapctl update`.
@@ -28,7 +28,7 @@ const NAME: &str = "proxy";
 const CREATE: &str = "scrapctl proxy create --domain DOMAIN";
 
 /// Runs a `proxy` command.
-pub(crate) async fn run(ctx: &Ctx, command: ProxyCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: ProxyCommand) -> Result<()> {
     match command {
         ProxyCommand::Create(args) => create(ctx, &args).await,
         ProxyCommand::Info => info(ctx).await,
@@ -36,7 +36,7 @@ pub(crate) async fn run(ctx: &Ctx, command: ProxyCommand) -> Result<(), CommandF
 }
 
 /// Lists the names of all grains.
-pub(crate) async fn routes(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn routes(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let all: Vec<RouteView> = ctx.read(ApiCall::get(&["routes"])).await?;
     let nothing = "no grain has a name; `launch --host` or `host` in `ingress` gives one";
     let clock = ctx.clock();
@@ -75,12 +75,12 @@ fn open_ports<'a>(rules: impl Iterator<Item = &'a Ingress>) -> String {
     ports.into_iter().map(|(_, text)| text).collect()
 }
 
-async fn find(ctx: &Ctx) -> Result<Option<GrainView>, CommandFailure> {
+async fn find(ctx: &Ctx) -> Result<Option<GrainView>> {
     let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
     Ok(grains.into_iter().find(|grain| grain.spec.proxy.is_some()))
 }
 
-async fn info(ctx: &Ctx) -> Result<(), CommandFailure> {
+async fn info(ctx: &Ctx) -> Result<()> {
     let missing = || {
         CommandFailure::local_with_hint("none of the grains that you may see is a proxy", CREATE)
     };
@@ -88,7 +88,7 @@ async fn info(ctx: &Ctx) -> Result<(), CommandFailure> {
     show::text(ctx, &proxy, |theme| render::instructions(&proxy, theme))
 }
 
-async fn create(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<(), CommandFailure> {
+async fn create(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<()> {
     let present = find(ctx).await?;
     let mut manifests = Vec::new();
     let (document, changed) = match &present {
@@ -131,10 +131,7 @@ async fn create(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<(), CommandFailure>
 
 /// Returns the settings of the existing proxy that the options change. Refuses to remove one by omission, because this
 /// could make local names public.
-fn changed_settings(
-    present: &GrainView,
-    args: &ProxyCreateArgs,
-) -> Result<Vec<String>, CommandFailure> {
+fn changed_settings(present: &GrainView, args: &ProxyCreateArgs) -> Result<Vec<String>> {
     let name = &present.metadata.name;
     if args.name.as_ref().is_some_and(|other| other != name) {
         let message = format!("a cluster has one proxy, and grain {name} is this one");
@@ -171,7 +168,7 @@ fn changed_settings(
 }
 
 /// Returns the policy for a new proxy, unless the user has chosen one or it exists. It has the backups of `standard`.
-async fn new_policy(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Option<Manifest>, CommandFailure> {
+async fn new_policy(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Option<Manifest>> {
     let policies: Vec<PolicyView> = ctx.read(ApiCall::get(&["policies"])).await?;
     let named = |name: &str| policies.iter().find(|it| it.metadata.name.as_str() == name);
     if args.policy.is_some() || named(NAME).is_some() {
@@ -188,7 +185,7 @@ async fn new_policy(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Option<Manifest
 }
 
 /// Returns the manifest of a new proxy, without the settings of [`with_options`].
-async fn new_grain(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Value, CommandFailure> {
+async fn new_grain(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Value> {
     let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
     let name = args.name.as_ref().map_or(NAME, Name::as_str);
     if grains.iter().any(|grain| grain.metadata.name.as_str() == name) {

@@ -9,7 +9,7 @@ use scrap_schema::id::Name;
 use super::{Ctx, template};
 use crate::cli::TemplateImportArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Names of templates, with the recipe and its arguments.
 const RECIPES: [(&str, &str, &[&str]); 4] = [
@@ -21,7 +21,7 @@ const RECIPES: [(&str, &str, &[&str]); 4] = [
 
 /// Builds and imports a template that is missing and has a recipe, if the user agrees. Without a terminal, only prints
 /// the command for this.
-pub(super) async fn offer(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+pub(super) async fn offer(ctx: &Ctx, name: &Name) -> Result<()> {
     let Some((_, recipe, arguments)) = RECIPES.iter().find(|it| it.0 == name.as_str()) else {
         return Ok(());
     };

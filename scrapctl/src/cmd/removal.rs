@@ -8,10 +8,10 @@ use super::names::GRAIN;
 use super::{Ctx, grain};
 use crate::cli::{Removed, RmArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 /// Removes grains, volumes and snapshots. With the noun of volumes, it refuses grains.
-pub(crate) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun) -> Result<(), CommandFailure> {
+pub(crate) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun) -> Result<()> {
     for Removed { grain, snapshot } in &args.targets {
         match snapshot {
             Some(snapshot) => {
@@ -28,12 +28,7 @@ pub(crate) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun) -> Result<(), Comma
 }
 
 /// Deletes a snapshot permanently.
-async fn rm_snapshot(
-    ctx: &Ctx,
-    args: &RmArgs,
-    grain: &Name,
-    snapshot: &str,
-) -> Result<(), CommandFailure> {
+async fn rm_snapshot(ctx: &Ctx, args: &RmArgs, grain: &Name, snapshot: &str) -> Result<()> {
     let call = ApiCall::delete(&["grains", grain.as_str(), "snapshots", snapshot], None);
     let plan: DryRun = ctx.json_about(GRAIN, grain, &call.clone().query("dryRun", true)).await?;
     if args.dry_run {

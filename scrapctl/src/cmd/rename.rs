@@ -6,10 +6,10 @@ use super::names::GRAIN;
 use super::{Ctx, grain};
 use crate::cli::RenameArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 /// Gives a grain another name.
-pub(crate) async fn rename(ctx: &Ctx, args: &RenameArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn rename(ctx: &Ctx, args: &RenameArgs) -> Result<()> {
     let (from, to) = (&args.grain.grain, &args.new);
     let call = ApiCall::post(&["grains", from.as_str(), "rename"]);
     let answer = ctx.client.send_for_json(&call.json(&RenameBody { name: to.clone() })).await;

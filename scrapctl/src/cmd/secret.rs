@@ -9,11 +9,11 @@ use super::names::SECRET;
 use super::{Ctx, show};
 use crate::cli::{ListArgs, SecretCommand, SecretSetArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::secrets;
 
 /// Runs a `secret` command.
-pub(crate) async fn run(ctx: &Ctx, command: SecretCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: SecretCommand) -> Result<()> {
     match command {
         SecretCommand::Set(args) => set(ctx, &args).await,
         SecretCommand::Ls(list) => ls(ctx, &list).await,
@@ -21,7 +21,7 @@ pub(crate) async fn run(ctx: &Ctx, command: SecretCommand) -> Result<(), Command
     }
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let all: Vec<SecretView> = ctx.read(ApiCall::get(&["secrets"])).await?;
     let clock = ctx.clock();
     let grid = |theme| secrets::grid(&all, &clock, theme);
@@ -29,7 +29,7 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
     show::list(ctx, &all, grid, list, nothing)
 }
 
-async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<(), CommandFailure> {
+async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<()> {
     let value = match args.from.as_ref().filter(|path| path.as_os_str() != "-") {
         Some(path) => {
             std::fs::read(path).map_err(|source| CommandFailure::unreadable(path, source))?
@@ -82,7 +82,7 @@ fn empty_value(args: &SecretSetArgs) -> CommandFailure {
     )
 }
 
-async fn rm(ctx: &Ctx, secret: &Name) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, secret: &Name) -> Result<()> {
     ctx.send_about(SECRET, secret, &ApiCall::delete(&["secrets", secret.as_str()], None)).await?;
     ctx.print.note(&format!("secret {secret} is removed"));
     Ok(())

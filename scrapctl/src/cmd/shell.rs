@@ -5,14 +5,14 @@ use std::path::Path;
 use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
 
 use crate::cli::{DescribeCommand, Shell};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::print::Print;
 
 /// The environment variable with which a shell requests completion candidates.
 const VARIABLE: &str = "COMPLETE";
 
 /// Runs one of the two commands.
-pub(super) fn run(print: &Print, command: DescribeCommand) -> Result<(), CommandFailure> {
+pub(super) fn run(print: &Print, command: DescribeCommand) -> Result<()> {
     match command {
         DescribeCommand::Completion(args) => completion(print, args.shell),
         DescribeCommand::Man(args) => man(&args.dir),
@@ -20,7 +20,7 @@ pub(super) fn run(print: &Print, command: DescribeCommand) -> Result<(), Command
 }
 
 /// Prints the completion script for a shell.
-pub(crate) fn completion(print: &Print, shell: Shell) -> Result<(), CommandFailure> {
+pub(crate) fn completion(print: &Print, shell: Shell) -> Result<()> {
     let completer: &dyn EnvCompleter = match shell {
         Shell::Bash => &Bash,
         Shell::Zsh => &Zsh,
@@ -37,7 +37,7 @@ pub(crate) fn completion(print: &Print, shell: Shell) -> Result<(), CommandFailu
 }
 
 /// Writes the manual pages.
-pub(crate) fn man(dir: &Path) -> Result<(), CommandFailure> {
+pub(crate) fn man(dir: &Path) -> Result<()> {
     let failed = |source| CommandFailure::unwritable(dir, source);
     std::fs::create_dir_all(dir).map_err(failed)?;
     clap_mangen::generate_to(crate::cli::command(), dir).map_err(failed)

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::Ctx;
 use crate::cli::{ListArgs, Output};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::Grid;
 use crate::render::text::{Theme, clean_json, is_unsafe};
 
@@ -16,7 +16,7 @@ pub(crate) fn list<T: Serialize>(
     grid: impl FnOnce(Theme) -> Grid,
     list: &ListArgs,
     nothing: &str,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     match ctx.settings.output {
         Output::Json => json(ctx, &items),
         Output::Yaml => yaml(ctx, &items),
@@ -37,7 +37,7 @@ pub(crate) fn one<T: Serialize>(
     item: &T,
     text: impl FnOnce(Theme) -> String,
     grid: impl FnOnce(Theme) -> Grid,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     match ctx.settings.output {
         Output::Json => json(ctx, item),
         Output::Yaml => yaml(ctx, item),
@@ -53,7 +53,7 @@ pub(crate) fn text<T: Serialize>(
     ctx: &Ctx,
     item: &T,
     text: impl FnOnce(Theme) -> String,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     match ctx.settings.output {
         Output::Json => json(ctx, item),
         Output::Yaml => yaml(ctx, item),
@@ -65,7 +65,7 @@ pub(crate) fn text<T: Serialize>(
     }
 }
 
-fn rows(ctx: &Ctx, grid: &Grid, list: &ListArgs, form: Output) -> Result<(), CommandFailure> {
+fn rows(ctx: &Ctx, grid: &Grid, list: &ListArgs, form: Output) -> Result<()> {
     let text = match form {
         Output::Csv => grid.csv(list)?,
         Output::Name => grid.names(list)?,
@@ -78,29 +78,29 @@ fn rows(ctx: &Ctx, grid: &Grid, list: &ListArgs, form: Output) -> Result<(), Com
 }
 
 /// Prints indented JSON.
-pub(crate) fn json<T: Serialize>(ctx: &Ctx, item: &T) -> Result<(), CommandFailure> {
+pub(crate) fn json<T: Serialize>(ctx: &Ctx, item: &T) -> Result<()> {
     let text = serde_json::to_string_pretty(item).map_err(unserializable)?;
     ctx.print.out(&clean_json(&text))
 }
 
 /// Prints one YAML document.
-pub(crate) fn yaml<T: Serialize>(ctx: &Ctx, item: &T) -> Result<(), CommandFailure> {
+pub(crate) fn yaml<T: Serialize>(ctx: &Ctx, item: &T) -> Result<()> {
     ctx.print.out(&to_yaml(item)?)
 }
 
 /// Prints manifests, or objects of the API in the form of manifests: one YAML document per item.
-pub(crate) fn manifests<T: Serialize>(ctx: &Ctx, items: &[T]) -> Result<(), CommandFailure> {
+pub(crate) fn manifests<T: Serialize>(ctx: &Ctx, items: &[T]) -> Result<()> {
     let documents: Vec<String> = items.iter().map(manifest).collect::<Result<_, _>>()?;
     ctx.print.out(&documents.join("---\n"))
 }
 
 /// Returns a manifest as YAML.
-pub(crate) fn manifest<T: Serialize>(item: &T) -> Result<String, CommandFailure> {
+pub(crate) fn manifest<T: Serialize>(item: &T) -> Result<String> {
     to_yaml(&ManifestForm(item))
 }
 
 /// Returns a value as YAML.
-pub(super) fn to_yaml<T: Serialize>(item: &T) -> Result<String, CommandFailure> {
+pub(super) fn to_yaml<T: Serialize>(item: &T) -> Result<String> {
     let text = serde_saphyr::to_string(item).map_err(unserializable)?;
     if text.chars().any(|character| character != '\n' && is_unsafe(character)) {
         // The YAML writer does not escape all control characters. Return escaped JSON instead, which is valid YAML.

@@ -10,7 +10,7 @@ use super::names::GRAIN;
 use super::{Ctx, show};
 use crate::cli::{FilesCommand, ListArgs, SnapshotFilesArgs, SnapshotsArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::snapshots as render;
 
 /// Time limit for a node to open a snapshot, which can take long.
@@ -19,7 +19,7 @@ pub(super) const SLOW: Duration = Duration::from_secs(120);
 const ADDITION: Duration = Duration::from_secs(3);
 
 /// Lists the snapshots of a grain. A table leaves out most of the automatic ones.
-pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<()> {
     let name = &args.grain.grain;
     let view: SnapshotsView = ctx.read_object(GRAIN, name, &["snapshots"]).await?;
     let clock = ctx.clock();
@@ -57,7 +57,7 @@ pub(super) async fn add_automatic(ctx: &Ctx, grain: &mut GrainView) {
 
 /// Returns the text that selects a snapshot in a request. For a time, finds the snapshot first, so that later requests
 /// use the same one.
-pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String, CommandFailure> {
+pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String> {
     // Neither names nor guids contain colons.
     if !text.contains(':') {
         return Ok(text.to_owned());
@@ -80,7 +80,7 @@ pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String
 }
 
 /// Lists a folder in a snapshot or an orphan.
-pub(crate) async fn files(ctx: &Ctx, args: &SnapshotFilesArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn files(ctx: &Ctx, args: &SnapshotFilesArgs) -> Result<()> {
     if let Some(FilesCommand::Rm(args)) = &args.command {
         return super::files::remove(ctx, args).await;
     }
@@ -92,11 +92,7 @@ pub(crate) async fn files(ctx: &Ctx, args: &SnapshotFilesArgs) -> Result<(), Com
 }
 
 /// Prints the files in a folder.
-pub(super) fn print_folder(
-    ctx: &Ctx,
-    view: &FolderView,
-    list: &ListArgs,
-) -> Result<(), CommandFailure> {
+pub(super) fn print_folder(ctx: &Ctx, view: &FolderView, list: &ListArgs) -> Result<()> {
     let clock = ctx.clock();
     let grid = |theme| render::files(&view.files, &clock, theme);
     show::list(ctx, &view.files, grid, list, "the folder is empty")?;

@@ -14,14 +14,14 @@ use super::names::{POLICY, TARGET};
 use super::{Ctx, kinds, operation};
 use crate::cli::{TargetCommand, TargetCreateArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 /// Pause between two reads of a target that is busy.
 const POLL: Duration = Duration::from_millis(250);
 
 /// Runs a `target` command.
-pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), CommandFailure> {
+pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<()> {
     match command {
         TargetCommand::Create(args) => create(ctx, args).await,
         TargetCommand::Ls(list) => kinds::ls::<Targets>(ctx, &list).await,
@@ -38,7 +38,7 @@ pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<(), Command
 }
 
 /// Creates a restic target, adds it to policies, and waits for the first backups.
-async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<(), CommandFailure> {
+async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<()> {
     let TargetCreateArgs { name, repository, mut node, policy, ssh_key, host_key, user, secret } =
         args;
     if node.is_none() && repository.starts_with('/') {
@@ -91,11 +91,7 @@ fn print_notices(ctx: &Ctx, view: &TargetView) {
 }
 
 /// Waits until a target is not busy, and prints its jobs meanwhile. With `needs_disk`, also waits for a removable disk.
-pub(super) async fn until_idle(
-    ctx: &Ctx,
-    name: &Name,
-    needs_disk: bool,
-) -> Result<TargetView, CommandFailure> {
+pub(super) async fn until_idle(ctx: &Ctx, name: &Name, needs_disk: bool) -> Result<TargetView> {
     let mut shown = None;
     loop {
         let read = ctx.client.send_for_json(&ApiCall::get(&["targets", name.as_str()])).await;
@@ -114,7 +110,7 @@ pub(super) async fn until_idle(
 }
 
 /// Waits for the next read. Returns a timeout with this description when the time of `--timeout` is over.
-pub(super) async fn pause(ctx: &Ctx, unfinished: &str) -> Result<(), CommandFailure> {
+pub(super) async fn pause(ctx: &Ctx, unfinished: &str) -> Result<()> {
     tokio::time::sleep(POLL).await;
     match operation::has_passed(ctx.client.deadline().map(|deadline| deadline - POLL)) {
         true => Err(CommandFailure::Timeout {
@@ -136,7 +132,7 @@ fn failed(ctx: &Ctx, what: &str, error: &BackupError) -> CommandFailure {
 }
 
 /// Returns an error if a target is damaged, or its last maintenance has failed. Prints that its disk can be unplugged.
-pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<(), CommandFailure> {
+pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<()> {
     let name = &view.metadata.name;
     if let Some(damage) = verification(view).and_then(|it| it.damage.as_ref()) {
         return Err(failed(ctx, &format!("target {name} is damaged"), damage));
@@ -151,7 +147,7 @@ pub(super) fn check_result(ctx: &Ctx, view: &TargetView) -> Result<(), CommandFa
     }
 }
 
-async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn wait(ctx: &Ctx, name: &Name) -> Result<()> {
     let view = until_idle(ctx, name, true).await?;
     print_notices(ctx, &view);
     check_result(ctx, &view)?;
@@ -171,7 +167,7 @@ async fn wait(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
 }
 
 /// Prints the restore tests of a target that have failed.
-async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<()> {
     let all: Vec<BackupSeriesView> = ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
     for status in all.iter().map(|series| &series.status) {
         if status.target == *name && !status.removed && status.test_failure.is_some() {
@@ -184,12 +180,12 @@ async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure>
     Ok(())
 }
 
-async fn request(ctx: &Ctx, name: &Name, action: &str) -> Result<(), CommandFailure> {
+async fn request(ctx: &Ctx, name: &Name, action: &str) -> Result<()> {
     let call = ApiCall::post(&["targets", name.as_str(), action]);
     ctx.send_about(TARGET, name, &call).await.map(drop)
 }
 
-async fn verify(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn verify(ctx: &Ctx, name: &Name) -> Result<()> {
     request(ctx, name, "verify").await?;
     let view = until_idle(ctx, name, true).await?;
     if let Some(failure) = verification(&view).and_then(|it| it.failure.as_ref()) {
@@ -203,7 +199,7 @@ async fn verify(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn unlock(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn unlock(ctx: &Ctx, name: &Name) -> Result<()> {
     request(ctx, name, "unlock").await?;
     check_result(ctx, &until_idle(ctx, name, false).await?)?;
     ctx.print.note(&format!("the locks of target {name} are removed"));
@@ -211,7 +207,7 @@ async fn unlock(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
 }
 
 /// Waits until a target has saved which backups are kept, because only the target has these marks after its removal.
-async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<()> {
     let all: Vec<BackupSeriesView> = ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
     let here = all.iter().filter(|series| series.status.target == *name);
     let kept: Vec<_> =
@@ -228,7 +224,7 @@ async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<(), CommandFail
     Ok(())
 }
 
-async fn rm(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, name: &Name) -> Result<()> {
     wait_for_kept_backups(ctx, name).await?;
     kinds::rm::<Targets>(ctx, name, "; the backups on it stay").await
 }

@@ -15,7 +15,7 @@ use super::{Ctx, grain, show};
 use crate::cli::{ListArgs, TemplateCommand, TemplateImportArgs};
 use crate::client::call::ApiCall;
 use crate::client::upload;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::templates;
 use crate::settings::ProgressDisplay;
 
@@ -25,7 +25,7 @@ const IMPORT_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs a `template` command.
-pub(crate) async fn run(ctx: &Ctx, command: TemplateCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: TemplateCommand) -> Result<()> {
     match command {
         TemplateCommand::Import(args) => import(ctx, args).await,
         TemplateCommand::Ls(list) => ls(ctx, &list).await,
@@ -34,7 +34,7 @@ pub(crate) async fn run(ctx: &Ctx, command: TemplateCommand) -> Result<(), Comma
     }
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let all: Vec<TemplateView> = ctx.read(ApiCall::get(&["templates"])).await?;
     let clock = ctx.clock();
     let grid = |theme| templates::grid(&all, &clock, theme);
@@ -43,12 +43,12 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
     show::list(ctx, &all, grid, list, nothing)
 }
 
-async fn info(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
+async fn info(ctx: &Ctx, template: &Name) -> Result<()> {
     let view: TemplateView = ctx.read_object(TEMPLATE, template, &[]).await?;
     show_one(ctx, &view)
 }
 
-fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<(), CommandFailure> {
+fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<()> {
     let clock = ctx.clock();
     show::one(
         ctx,
@@ -58,7 +58,7 @@ fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<(), CommandFailure> {
     )
 }
 
-async fn rm(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
+async fn rm(ctx: &Ctx, template: &Name) -> Result<()> {
     let path = ["templates", template.as_str()];
     let read = ctx.send_about(TEMPLATE, template, &ApiCall::get(&path)).await?;
     grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
@@ -66,16 +66,13 @@ async fn rm(ctx: &Ctx, template: &Name) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<(), CommandFailure> {
+async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<()> {
     let view = upload(ctx, args).await?;
     if ctx.is_for_people() { Ok(()) } else { show_one(ctx, &view) }
 }
 
 /// Sends a file, a folder or stdin as a new template.
-pub(super) async fn upload(
-    ctx: &Ctx,
-    args: TemplateImportArgs,
-) -> Result<TemplateView, CommandFailure> {
+pub(super) async fn upload(ctx: &Ctx, args: TemplateImportArgs) -> Result<TemplateView> {
     let from = if args.from.as_os_str() == "-" { Path::new("/dev/stdin") } else { &args.from };
     let unreadable = |source| CommandFailure::unreadable(from, source);
     let about = std::fs::metadata(from).map_err(unreadable)?;

@@ -11,7 +11,7 @@ use super::Ctx;
 use super::exec::print_output;
 use crate::client::call::ApiCall;
 use crate::client::upload;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 /// Maximum number of frames in the queue.
 const QUEUE: usize = 64;
@@ -65,7 +65,7 @@ pub(crate) async fn run_interactive(
     call: ApiCall,
     first: Vec<u8>,
     leaves: bool,
-) -> Result<u8, CommandFailure> {
+) -> Result<u8> {
     let (frames, queue) = mpsc::channel(QUEUE);
     let call = call.streamed(upload::queue(first, queue)).send_at_most_once();
     let response = ctx.client.open(&call).await?;

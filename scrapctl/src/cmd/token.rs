@@ -10,11 +10,11 @@ use super::names::TOKEN;
 use super::{Ctx, show};
 use crate::cli::{ListArgs, NodeAddArgs, TokenCommand, TokenCreateArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::tokens;
 
 /// Runs a `token` command.
-pub(crate) async fn run(ctx: &Ctx, command: TokenCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create(args) => create(ctx, args).await,
         TokenCommand::Ls(list) => ls(ctx, &list).await,
@@ -22,7 +22,7 @@ pub(crate) async fn run(ctx: &Ctx, command: TokenCommand) -> Result<(), CommandF
     }
 }
 
-async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let all: Vec<TokenView> = ctx.read(ApiCall::get(&["tokens"])).await?;
     let clock = ctx.clock();
     let grid = |theme| tokens::grid(&all, &clock, theme);
@@ -30,23 +30,23 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
     show::list(ctx, &all, grid, list, nothing)
 }
 
-async fn revoke(ctx: &Ctx, token: &Name) -> Result<(), CommandFailure> {
+async fn revoke(ctx: &Ctx, token: &Name) -> Result<()> {
     ctx.send_about(TOKEN, token, &ApiCall::delete(&["tokens", token.as_str()], None)).await?;
     ctx.print.note(&format!("token {token} is revoked"));
     Ok(())
 }
 
-async fn create_token(ctx: &Ctx, body: &TokenBody) -> Result<TokenMade, CommandFailure> {
+async fn create_token(ctx: &Ctx, body: &TokenBody) -> Result<TokenMade> {
     ctx.client.send_for_json(&ApiCall::post(&["tokens"]).json(body)).await
 }
 
 /// Parses the connection string in a response.
-pub(crate) fn parse_connection_string(text: &str) -> Result<ConnectionString, CommandFailure> {
+pub(crate) fn parse_connection_string(text: &str) -> Result<ConnectionString> {
     let strange = |error| format!("invalid connection string in the response: {error}");
     text.parse().map_err(|error: InvalidConnectionString| CommandFailure::local(strange(error)))
 }
 
-async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<(), CommandFailure> {
+async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<()> {
     let TokenCreateArgs { name, role, owner, grains, expires } = args;
     let mut grains: scrap_schema::spec::Labels = grains.into_iter().collect();
     let role = match owner {
@@ -90,7 +90,7 @@ fn install_command(sources: &str, role: NodeRole) -> Option<String> {
 }
 
 /// Creates an invitation and prints the command for the new machine.
-pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<()> {
     let NodeAddArgs { name, role, worker, expires } = args;
     let number = uuid::Uuid::now_v7().simple().to_string();
     let called = format!("join-{}", number.get(20..).unwrap_or(&number));

@@ -7,14 +7,14 @@ use scrap_schema::api::{GrainView, NodeView};
 use super::{Ctx, show, terminal};
 use crate::cli::{ListArgs, Output};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 use crate::render::{grains, top};
 
 /// Pause between two updates on a terminal. Nodes measure their grains every few seconds.
 const UPDATE_EVERY: Duration = Duration::from_secs(2);
 
 /// Shows the resource usage of nodes and grains. On a terminal, updates it until the user presses Ctrl-C.
-pub(crate) async fn top(ctx: &Ctx, list: &ListArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn top(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let environment = &ctx.settings.environment;
     let is_live = environment.stdout_tty && !environment.dumb && !ctx.settings.stale;
     loop {

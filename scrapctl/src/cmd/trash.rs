@@ -9,17 +9,14 @@ use scrap_schema::id::{GrainId, Name};
 
 use super::Ctx;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 use crate::render::text::clean;
 
 /// Time limit for a request that only adds a note or a hint.
 const WITHIN: Duration = Duration::from_secs(5);
 
 /// Returns the grains and the volumes in the trash.
-pub(crate) async fn all(
-    ctx: &Ctx,
-    adjust: impl Fn(ApiCall) -> ApiCall,
-) -> Result<Vec<GrainView>, CommandFailure> {
+pub(crate) async fn all(ctx: &Ctx, adjust: impl Fn(ApiCall) -> ApiCall) -> Result<Vec<GrainView>> {
     let list = |plural| adjust(ApiCall::get(&[plural]).query("trashed", true));
     let mut removed: Vec<GrainView> = ctx.client.send_for_json(&list("grains")).await?;
     // Nodes of earlier versions have no volumes.

@@ -19,17 +19,17 @@ use self::gateway::Gateway;
 use super::{Ctx, operation, show};
 use crate::cli::UiArgs;
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Interval in which the addresses of the nodes are read again.
 const NODES_EVERY: Duration = Duration::from_secs(60);
 
 /// Runs `ui`.
-pub(crate) async fn ui(ctx: &Ctx, args: UiArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn ui(ctx: &Ctx, args: UiArgs) -> Result<()> {
     if args.link { print_link(ctx, args).await } else { serve(ctx, args).await }
 }
 
-async fn print_link(ctx: &Ctx, args: UiArgs) -> Result<(), CommandFailure> {
+async fn print_link(ctx: &Ctx, args: UiArgs) -> Result<()> {
     let role = if args.owner.is_some() { Role::Owner } else { args.role.unwrap_or(Role::Viewer) };
     let grains = args.owner.into_iter().map(|owner| ("owner".to_owned(), owner)).collect();
     let body = LinkBody { role, grains, expires: args.expires };
@@ -54,7 +54,7 @@ async fn print_link(ctx: &Ctx, args: UiArgs) -> Result<(), CommandFailure> {
 }
 
 /// Serves browsers until the user presses Ctrl-C.
-async fn serve(ctx: &Ctx, args: UiArgs) -> Result<(), CommandFailure> {
+async fn serve(ctx: &Ctx, args: UiArgs) -> Result<()> {
     let interrupted = operation::wait_for_interrupt();
     check_access(ctx).await?;
     let port = args.port.unwrap_or(0);
@@ -93,7 +93,7 @@ async fn serve(ctx: &Ctx, args: UiArgs) -> Result<(), CommandFailure> {
 }
 
 /// Reports a wrong token or an old node here, not in the browser.
-async fn check_access(ctx: &Ctx) -> Result<(), CommandFailure> {
+async fn check_access(ctx: &Ctx) -> Result<()> {
     match ctx.client.send_for_json(&ApiCall::get(&["session"])).await {
         Ok(SessionView { user: Some(_), .. }) => Ok(()),
         // The error of this request contains the reason.

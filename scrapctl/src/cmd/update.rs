@@ -18,7 +18,7 @@ use super::names::GRAIN;
 use super::{Ctx, app, compose, grain, grain_content, operation, show};
 use crate::cli::{ListArgs, NewImagesArgs, RehearseArgs, UpdateArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::{Cell, Column, Grid};
 
 /// Time limit for a request that waits for registries, or for the stop of a grain.
@@ -31,7 +31,7 @@ const COLUMNS: &[Column] = &[
     Column::new("NEWER TAGS", "newer_tags"),
 ];
 
-pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<(), CommandFailure> {
+pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<()> {
     let Some(name) = args.grain.as_ref().filter(|_| !args.check) else {
         return check(ctx, args.grain.as_ref()).await;
     };
@@ -69,18 +69,14 @@ fn refused_conversion(failure: &CommandFailure) -> Option<String> {
     ))
 }
 
-async fn new_version(
-    ctx: &Ctx,
-    view: &GrainView,
-    args: &NewImagesArgs,
-) -> Result<Option<Version>, CommandFailure> {
+async fn new_version(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Result<Option<Version>> {
     match args.file.is_empty() {
         true => pull_newer(ctx, view, args).await,
         false => version_in_file(ctx, view, args).await,
     }
 }
 
-pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView, CommandFailure> {
+pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView> {
     let view: GrainView =
         ctx.json_about(GRAIN, name, &ApiCall::get(&["grains", name.as_str()])).await?;
     if view.spec.app.is_some() {
@@ -91,11 +87,7 @@ pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView, Com
 }
 
 /// Pulls the images that the arguments select. Returns the version with them, or `None` if it runs already.
-async fn pull_newer(
-    ctx: &Ctx,
-    view: &GrainView,
-    args: &NewImagesArgs,
-) -> Result<Option<Version>, CommandFailure> {
+async fn pull_newer(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Result<Option<Version>> {
     let mut spec = view.spec.clone();
     let Some(app) = &mut spec.app else { return Ok(None) };
     for old in selected_images(app, args)? {
@@ -130,7 +122,7 @@ async fn pull_newer(
     Ok(Version::of(&spec))
 }
 
-fn selected_images(app: &App, args: &NewImagesArgs) -> Result<Vec<ImageReference>, CommandFailure> {
+fn selected_images(app: &App, args: &NewImagesArgs) -> Result<Vec<ImageReference>> {
     let names = app.services.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
     let refuse = |what: String| {
         Err(CommandFailure::usage_with_hint(what, format!("add `--service` with one of: {names}")))
@@ -161,7 +153,7 @@ async fn begin(
     name: &Name,
     version: &Version,
     converts: bool,
-) -> Result<Vec<OperationView>, CommandFailure> {
+) -> Result<Vec<OperationView>> {
     let mut view = application(ctx, name).await?;
     view.spec = version.applied_to(view.spec);
     view.metadata.annotations.remove(CONVERT_FOR);
@@ -174,10 +166,7 @@ async fn begin(
 }
 
 /// Applies a changed grain, unless the cluster has a newer one. Returns the operations that this begins.
-pub(super) async fn submit(
-    ctx: &Ctx,
-    view: &GrainView,
-) -> Result<Vec<OperationView>, CommandFailure> {
+pub(super) async fn submit(ctx: &Ctx, view: &GrainView) -> Result<Vec<OperationView>> {
     let manifest = Grains::manifest(view);
     let call =
         ApiCall::post(&["apply"]).json(&[manifest]).query("checkIndex", view.metadata.modify_index);
@@ -186,7 +175,7 @@ pub(super) async fn submit(
     operation::read_all(ctx, &ids, ids.len()).await
 }
 
-async fn undo(ctx: &Ctx, view: &GrainView, args: &UpdateArgs) -> Result<(), CommandFailure> {
+async fn undo(ctx: &Ctx, view: &GrainView, args: &UpdateArgs) -> Result<()> {
     let name = &view.metadata.name;
     let Some(before) = view.status.updates.as_ref().and_then(|it| it.before.as_ref()) else {
         let hint =
@@ -219,7 +208,7 @@ struct Offer<'a> {
     newer: NewerImagesView,
 }
 
-async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<(), CommandFailure> {
+async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
     let grains: Vec<GrainView> = match name {
         Some(name) => vec![application(ctx, name).await?],
         None => ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?,
@@ -250,7 +239,7 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<(), CommandFailure> {
     if errors.is_empty() { Ok(()) } else { Err(CommandFailure::Status(Exit::Failed.code())) }
 }
 
-pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<(), CommandFailure> {
+pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<()> {
     let view = application(ctx, &args.grain.grain).await?;
     let Some(version) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
     let name = &view.metadata.name;
@@ -302,7 +291,7 @@ async fn version_in_file(
     ctx: &Ctx,
     view: &GrainView,
     args: &NewImagesArgs,
-) -> Result<Option<Version>, CommandFailure> {
+) -> Result<Option<Version>> {
     let local = compose::LocalProject::open(&args.file, None)?;
     let (mut project, present) = compose::read_for_cluster(ctx, &local).await?;
     let mut manifest =

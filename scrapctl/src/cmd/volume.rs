@@ -13,7 +13,7 @@ use super::names::{NODE, POLICY, VOLUME};
 use super::{Ctx, grain, operation, removal, show};
 use crate::cli::{LsArgs, NewVolumeArgs, VolumeAdoptArgs, VolumeCommand, VolumeReleaseArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 use crate::render::{grains, volumes};
 
@@ -21,7 +21,7 @@ use crate::render::{grains, volumes};
 const RELEASE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs a `volume` command.
-pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<(), CommandFailure> {
+pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<()> {
     match command {
         VolumeCommand::Ls(args) => ls(ctx, &args).await,
         VolumeCommand::Info(args) => info(ctx, &args.volume).await,
@@ -32,7 +32,7 @@ pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<(), Command
     }
 }
 
-async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
+async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
     let call = ApiCall::get(&["volumes"]).query_if("selector", args.selector.as_ref());
     let all: Vec<VolumeView> =
         ctx.read(call.query_if("trashed", args.trashed.then_some(true))).await?;
@@ -52,12 +52,12 @@ async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<(), CommandFailure> {
     show::list(ctx, &all, grid, &args.list, nothing)
 }
 
-async fn info(ctx: &Ctx, name: &Name) -> Result<(), CommandFailure> {
+async fn info(ctx: &Ctx, name: &Name) -> Result<()> {
     show_one(ctx, &ctx.read_object(VOLUME, name, &[]).await?)
 }
 
 /// Prints a volume with all details.
-pub(super) fn show_one(ctx: &Ctx, view: &VolumeView) -> Result<(), CommandFailure> {
+pub(super) fn show_one(ctx: &Ctx, view: &VolumeView) -> Result<()> {
     let text =
         |theme| crate::render::grain_details::info(&view.clone().into(), &ctx.clock(), theme);
     show::one(ctx, view, text, |theme| volumes::grid(std::slice::from_ref(view), theme))
@@ -68,7 +68,7 @@ async fn create(
     name: &Name,
     adopt: Option<Adoption>,
     args: NewVolumeArgs,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let spec =
         [("size", json!(args.size)), ("policy", json!(args.policy)), ("adopt", json!(adopt))];
     let spec: BTreeMap<_, _> = spec.into_iter().filter(|(_, value)| !value.is_null()).collect();
@@ -85,7 +85,7 @@ async fn create(
 async fn adopt(
     ctx: &Ctx,
     VolumeAdoptArgs { dataset, name, node, new }: VolumeAdoptArgs,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let last = dataset.rsplit('/').next().unwrap_or_default();
     let name = name
         .or_else(|| last.to_lowercase().replace(['_', '.', ' '], "-").parse().ok())
@@ -108,7 +108,7 @@ async fn adopt(
     Ok(())
 }
 
-async fn only_node(ctx: &Ctx) -> Result<Name, CommandFailure> {
+async fn only_node(ctx: &Ctx) -> Result<Name> {
     let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
     if let [only] = &nodes[..] {
         return Ok(only.metadata.name.clone());
@@ -118,7 +118,7 @@ async fn only_node(ctx: &Ctx) -> Result<Name, CommandFailure> {
     Err(CommandFailure::usage_with_hint("several nodes could have the dataset", hint))
 }
 
-async fn release(ctx: &Ctx, args: &VolumeReleaseArgs) -> Result<(), CommandFailure> {
+async fn release(ctx: &Ctx, args: &VolumeReleaseArgs) -> Result<()> {
     let name = &args.volume.volume;
     let call = ApiCall::post(&["volumes", name.as_str(), "release"]);
     let plan: DryRun = ctx.json_about(VOLUME, name, &call.clone().query("dryRun", true)).await?;

@@ -17,7 +17,7 @@ use super::names::{GRAIN, NODE};
 use super::{Ctx, operation};
 use crate::cli::{WaitArgs, WaitForArgs};
 use crate::client::call::ApiCall;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render;
 
 /// Pause between two requests.
@@ -116,7 +116,7 @@ impl WaitTarget {
 }
 
 /// Waits until the condition is met.
-pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<(), CommandFailure> {
+pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<()> {
     let mut wanted = parse(&args.target, args.condition.as_deref())?;
     if let WaitTarget::Operation(id) = wanted {
         let call = ApiCall::get(&["operations", &id.to_string()]);
@@ -168,7 +168,7 @@ pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<(), CommandFai
 }
 
 /// Sends one request. Returns `None` if the condition is met, otherwise the current state.
-async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String>, CommandFailure> {
+async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String>> {
     match wanted {
         WaitTarget::Grain(name, condition) => {
             let call = ApiCall::get(&["grains", name.as_str()]).with_total_limit(RETRY_FOR);
@@ -281,7 +281,7 @@ fn cluster_lacks(cluster: &ClusterView, wanted: ClusterCondition) -> Option<Stri
 }
 
 /// Parses a target such as `grain/web` and a condition such as `running`.
-pub(super) fn parse(target: &str, condition: Option<&str>) -> Result<WaitTarget, CommandFailure> {
+pub(super) fn parse(target: &str, condition: Option<&str>) -> Result<WaitTarget> {
     let (kind, name) = target.split_once('/').unwrap_or((target, ""));
     match (kind, condition) {
         ("op", None) => Ok(WaitTarget::Operation(parse_id(name)?)),
@@ -307,22 +307,18 @@ pub(super) fn parse(target: &str, condition: Option<&str>) -> Result<WaitTarget,
     }
 }
 
-fn parse_id<T: FromStr<Err = InvalidId>>(text: &str) -> Result<T, CommandFailure> {
+fn parse_id<T: FromStr<Err = InvalidId>>(text: &str) -> Result<T> {
     text.parse::<T>().map_err(|error| CommandFailure::usage(error.to_string()))
 }
 
-fn of_grain(condition: &str) -> Result<GrainCondition, CommandFailure> {
+fn of_grain(condition: &str) -> Result<GrainCondition> {
     if let Some(node) = condition.strip_prefix("moved-to=") {
         return parse_id(node).map(GrainCondition::MovedTo);
     }
     find_condition("grain", condition, &GRAIN_CONDITIONS)
 }
 
-fn find_condition<T: Clone>(
-    kind: &str,
-    condition: &str,
-    known: &[(&str, T)],
-) -> Result<T, CommandFailure> {
+fn find_condition<T: Clone>(kind: &str, condition: &str, known: &[(&str, T)]) -> Result<T> {
     if let Some((_, value)) = known.iter().find(|(name, _)| *name == condition) {
         return Ok(value.clone());
     }

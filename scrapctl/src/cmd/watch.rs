@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Ctx, operation};
 use crate::cli::{ScrapctlCommand, shows_state};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::failure;
 
 /// Pause between two rounds.
@@ -16,7 +16,7 @@ pub(crate) async fn watch(
     ctx: &Ctx,
     first: ScrapctlCommand,
     parse: impl Fn() -> Option<ScrapctlCommand>,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     if !shows_state(&first) {
         return Err(CommandFailure::usage_with_hint(
             "--watch only repeats commands that show the current state",

@@ -6,7 +6,7 @@ use super::grains::field;
 use super::grid::{Cell, Column, Grid};
 use super::text::{LocalClock, Theme, Tone, count};
 use crate::cli::ListArgs;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 const GRAINS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -97,7 +97,7 @@ pub(crate) fn text(
     list: &ListArgs,
     clock: &LocalClock,
     theme: Theme,
-) -> Result<String, CommandFailure> {
+) -> Result<String> {
     let (name, month) = (theme.paint(Tone::Strong, view.grain.as_str()), view.month);
     let Some(total) = &view.total else { return Ok(format!("{name}  {month}: not recorded\n")) };
     let mut text = format!("{name}  {month} (UTC)\n");

@@ -9,7 +9,7 @@ use scrap_schema::unit::Span;
 use super::grid::{Cell, Column, Grid};
 use super::text::{Theme, Tone, clean, join_names, span};
 use crate::cli::ListArgs;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 /// The columns of one grain. The output for programs adds [`FAILURE_COLUMNS`].
 const COLUMNS: &[Column] = &[
@@ -32,11 +32,7 @@ const MOVE_COLUMNS: &[Column] = &[
 ];
 
 /// Returns the first failure with all its grains, and one line for each other failure.
-pub(crate) fn text(
-    view: &ForecastView,
-    wide: bool,
-    theme: Theme,
-) -> Result<String, CommandFailure> {
+pub(crate) fn text(view: &ForecastView, wide: bool, theme: Theme) -> Result<String> {
     let Some((first, others)) = view.failures.split_first() else {
         return Ok("no node is online\n".to_owned());
     };
@@ -137,7 +133,7 @@ pub(crate) fn grid(view: &ForecastView, theme: Theme) -> Grid {
 }
 
 /// Returns the table of the moves, or a sentence if there are none.
-pub(crate) fn moves_text(plan: &RebalanceView, theme: Theme) -> Result<String, CommandFailure> {
+pub(crate) fn moves_text(plan: &RebalanceView, theme: Theme) -> Result<String> {
     match plan.moves.is_empty() {
         true => Ok("no move is suggested\n".to_owned()),
         false => moves_grid(plan, theme).table(&ListArgs::default(), false, theme),

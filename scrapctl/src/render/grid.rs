@@ -6,7 +6,7 @@ use scrap_schema::strict::nearest;
 
 use super::text::{Theme, Tone, clean};
 use crate::cli::ListArgs;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// A column. Its key must not change: it is the header in CSV and the argument of `--columns` and `--sort`.
 #[derive(Debug, Clone, Copy)]
@@ -104,12 +104,7 @@ impl Grid {
     }
 
     /// Returns a table without borders. Columns are separated by two spaces and never truncated.
-    pub(crate) fn table(
-        &self,
-        list: &ListArgs,
-        wide: bool,
-        theme: Theme,
-    ) -> Result<String, CommandFailure> {
+    pub(crate) fn table(&self, list: &ListArgs, wide: bool, theme: Theme) -> Result<String> {
         let chosen = self.select_columns(list, |column| wide || !column.wide)?;
         let rows = self.sorted_rows(list)?;
         let mut table = Table::new();
@@ -139,7 +134,7 @@ impl Grid {
 
     /// Returns CSV as in RFC 4180, but with `\n` as line ending, as other command-line programs use it. Contains the
     /// raw values, and all columns unless some are selected.
-    pub(crate) fn csv(&self, list: &ListArgs) -> Result<String, CommandFailure> {
+    pub(crate) fn csv(&self, list: &ListArgs) -> Result<String> {
         let chosen = self.select_columns(list, |_| true)?;
         let mut text = String::new();
         let mut line = |fields: Vec<&str>| {
@@ -158,7 +153,7 @@ impl Grid {
     }
 
     /// Returns the first column, one value per line.
-    pub(crate) fn names(&self, list: &ListArgs) -> Result<String, CommandFailure> {
+    pub(crate) fn names(&self, list: &ListArgs) -> Result<String> {
         let rows = self.sorted_rows(list)?;
         let names = rows.iter().filter_map(|row| row.first());
         Ok(names.map(|cell| format!("{}\n", clean(&cell.raw))).collect())
@@ -168,7 +163,7 @@ impl Grid {
         &self,
         list: &ListArgs,
         by_default: impl Fn(&Column) -> bool,
-    ) -> Result<Vec<usize>, CommandFailure> {
+    ) -> Result<Vec<usize>> {
         if list.columns.is_empty() {
             let all = self.columns.iter().enumerate();
             return Ok(all.filter(|(_, column)| by_default(column)).map(|(at, _)| at).collect());
@@ -176,7 +171,7 @@ impl Grid {
         list.columns.iter().map(|name| self.find_column(name)).collect()
     }
 
-    fn find_column(&self, name: &str) -> Result<usize, CommandFailure> {
+    fn find_column(&self, name: &str) -> Result<usize> {
         let column_name = name.trim().to_lowercase();
         let found = self.columns.iter().position(|column| {
             column.key == column_name || column.title.to_lowercase() == column_name
@@ -191,7 +186,7 @@ impl Grid {
         })
     }
 
-    fn sorted_rows(&self, list: &ListArgs) -> Result<Vec<&Vec<Cell>>, CommandFailure> {
+    fn sorted_rows(&self, list: &ListArgs) -> Result<Vec<&Vec<Cell>>> {
         let mut rows: Vec<&Vec<Cell>> = self.rows.iter().collect();
         let Some(sort) = &list.sort else { return Ok(rows) };
         let (name, backwards) = match sort.strip_prefix('-') {

@@ -5,7 +5,7 @@ use scrap_schema::api::{GrainView, NodeView};
 use super::text::Theme;
 use super::{grains, nodes};
 use crate::cli::ListArgs;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 const NODE_COLUMNS: [&str; 5] = ["name", "state", "cpu_cores", "memory_bytes", "disk_bytes"];
 const GRAIN_COLUMNS: [&str; 7] =
@@ -29,7 +29,7 @@ pub(crate) fn text(
     wide: bool,
     old: bool,
     theme: Theme,
-) -> Result<String, CommandFailure> {
+) -> Result<String> {
     let of_nodes = by_usage(&ListArgs::default(), &NODE_COLUMNS);
     let nodes = nodes::grid(nodes, theme).with_states(old).table(&of_nodes, false, theme)?;
     if grains.is_empty() {

@@ -8,7 +8,7 @@ use std::path::Path;
 use scrap_schema::strict::{SAVE_AS_UTF8, decode_text};
 use serde::{Deserialize, Serialize};
 
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// `~/.config/scrap/config.toml`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(crate) struct Context {
 }
 
 /// Reads the file. A missing file counts as empty.
-pub(crate) fn load(path: Option<&Path>) -> Result<ConfigFile, CommandFailure> {
+pub(crate) fn load(path: Option<&Path>) -> Result<ConfigFile> {
     let Some(path) = path else { return Ok(ConfigFile::default()) };
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
@@ -63,7 +63,7 @@ fn line_of(text: &str, at: usize) -> usize {
 }
 
 /// Writes the file atomically.
-pub(crate) fn save(path: &Path, config: &ConfigFile) -> Result<(), CommandFailure> {
+pub(crate) fn save(path: &Path, config: &ConfigFile) -> Result<()> {
     let text = toml::to_string(config).map_err(|error| {
         CommandFailure::local(format!("cannot serialize the configuration: {error}"))
     })?;
@@ -71,7 +71,7 @@ pub(crate) fn save(path: &Path, config: &ConfigFile) -> Result<(), CommandFailur
 }
 
 /// Replaces a file by a rename. Only its owner can read it, because it may contain a token.
-pub(crate) fn replace(path: &Path, text: &str) -> Result<(), CommandFailure> {
+pub(crate) fn replace(path: &Path, text: &str) -> Result<()> {
     let failed = |source| CommandFailure::unwritable(path, source);
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(failed)?;

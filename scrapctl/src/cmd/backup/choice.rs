@@ -8,7 +8,7 @@ use scrap_schema::time::Timestamp;
 use crate::cli::BackupChoice;
 use crate::client::call::ApiCall;
 use crate::cmd::Ctx;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::backups::ListedBackup;
 use crate::render::text::{clean, count};
 
@@ -19,7 +19,7 @@ fn not_found(detail: String, hint: String) -> CommandFailure {
 }
 
 /// Parses `--at`. A date or a minute means its end.
-fn parse_time(ctx: &Ctx, text: &str) -> Result<Timestamp, CommandFailure> {
+fn parse_time(ctx: &Ctx, text: &str) -> Result<Timestamp> {
     ctx.clock().parse_time(text).map(|period| *period.end()).ok_or_else(|| CommandFailure::Usage {
         message: format!("`{}` is not a time", clean(text)),
         hint: Some("write `14:00`, `2026-11-20` or `2026-11-20 14:00`".to_owned()),
@@ -31,7 +31,7 @@ pub(super) async fn matching(
     ctx: &Ctx,
     grain: &Name,
     choice: &BackupChoice,
-) -> Result<Vec<ListedBackup>, CommandFailure> {
+) -> Result<Vec<ListedBackup>> {
     let until = choice.at.as_deref().map(|text| parse_time(ctx, text)).transpose()?;
     let series: Vec<BackupSeriesView> =
         ctx.read(ApiCall::get(&["backups"]).query("grain", grain)).await?;
@@ -74,11 +74,7 @@ pub(super) async fn matching(
 
 /// Returns the selected backups of one grain, the best one last. This is the present grain if it has any backups, unless
 /// an option selects another one.
-async fn candidates(
-    ctx: &Ctx,
-    grain: &Name,
-    choice: &BackupChoice,
-) -> Result<Vec<ListedBackup>, CommandFailure> {
+async fn candidates(ctx: &Ctx, grain: &Name, choice: &BackupChoice) -> Result<Vec<ListedBackup>> {
     let mut all = matching(ctx, grain, choice).await?;
     if all.iter().any(|it| !it.removed) {
         if all.iter().any(|it| it.removed) {
@@ -99,18 +95,14 @@ async fn candidates(
     Ok(all)
 }
 
-async fn has_present_backups(ctx: &Ctx, grain: &Name) -> Result<bool, CommandFailure> {
+async fn has_present_backups(ctx: &Ctx, grain: &Name) -> Result<bool> {
     let series: Vec<BackupSeriesView> =
         ctx.read(ApiCall::get(&["backups"]).query("grain", grain)).await?;
     Ok(series.iter().any(|it| !it.status.removed && !it.backups.is_empty()))
 }
 
 /// Returns the newest selected backup.
-pub(super) async fn newest(
-    ctx: &Ctx,
-    grain: &Name,
-    choice: &BackupChoice,
-) -> Result<ListedBackup, CommandFailure> {
+pub(super) async fn newest(ctx: &Ctx, grain: &Name, choice: &BackupChoice) -> Result<ListedBackup> {
     let last = candidates(ctx, grain, choice).await?.pop();
     last.ok_or_else(|| CommandFailure::local("there is no backup"))
 }
@@ -120,7 +112,7 @@ pub(super) async fn to_delete(
     ctx: &Ctx,
     grain: &Name,
     choice: &BackupChoice,
-) -> Result<Vec<ListedBackup>, CommandFailure> {
+) -> Result<Vec<ListedBackup>> {
     let mut all = matching(ctx, grain, choice).await?;
     if all.iter().any(|it| it.removed) && all.iter().any(|it| !it.removed) {
         return Err(CommandFailure::usage_with_hint(
@@ -149,11 +141,7 @@ pub(super) async fn to_delete(
 }
 
 /// Returns the newest selected backup that can be read now, and prints which one it is.
-pub(super) async fn choose(
-    ctx: &Ctx,
-    grain: &Name,
-    choice: &BackupChoice,
-) -> Result<ListedBackup, CommandFailure> {
+pub(super) async fn choose(ctx: &Ctx, grain: &Name, choice: &BackupChoice) -> Result<ListedBackup> {
     let (all, clock) = (candidates(ctx, grain, choice).await?, ctx.clock());
     let targets: Vec<TargetView> = ctx.read(ApiCall::get(&["targets"])).await?;
     let is_available = |it: &&ListedBackup| {

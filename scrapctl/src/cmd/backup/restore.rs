@@ -16,7 +16,7 @@ use crate::client::call::ApiCall;
 use crate::client::upload;
 use crate::cmd::names::GRAIN;
 use crate::cmd::{Ctx, files, grain, operation};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 /// Time limit for a request for which a node reads a target, unless `--timeout` is shorter.
@@ -34,7 +34,7 @@ pub(super) fn read_call(id: &str, route: &str, path: &str) -> ApiCall {
     slow(ApiCall::get(&["backups", id, route]).query("path", path))
 }
 
-pub(super) async fn restore(ctx: &Ctx, args: &BackupRestoreArgs) -> Result<(), CommandFailure> {
+pub(super) async fn restore(ctx: &Ctx, args: &BackupRestoreArgs) -> Result<()> {
     let id = choose(ctx, &args.grain, &args.choice).await?.backup.id.to_string();
     match (&args.to, args.paths.is_empty()) {
         (_, true) => restore_grain(ctx, args, &id).await,
@@ -43,11 +43,7 @@ pub(super) async fn restore(ctx: &Ctx, args: &BackupRestoreArgs) -> Result<(), C
     }
 }
 
-async fn restore_grain(
-    ctx: &Ctx,
-    args: &BackupRestoreArgs,
-    id: &str,
-) -> Result<(), CommandFailure> {
+async fn restore_grain(ctx: &Ctx, args: &BackupRestoreArgs, id: &str) -> Result<()> {
     let call = |dry_run| {
         let body = BackupRestoreBody { name: args.new.clone(), running: args.start, dry_run };
         ApiCall::post(&["backups", id, "restore"]).json(&body)
@@ -62,16 +58,11 @@ async fn restore_grain(
     grain::start_or_plan(ctx, &call(args.dry_run), args.dry_run, &[], args.wait).await
 }
 
-fn show_steps(ctx: &Ctx, steps: Vec<String>) -> Result<(), CommandFailure> {
+fn show_steps(ctx: &Ctx, steps: Vec<String>) -> Result<()> {
     grain::show_plan(ctx, &DryRun { steps, ..DryRun::default() })
 }
 
-async fn download(
-    ctx: &Ctx,
-    id: &str,
-    path: &str,
-    to: Option<&Path>,
-) -> Result<reqwest::Response, CommandFailure> {
+async fn download(ctx: &Ctx, id: &str, path: &str, to: Option<&Path>) -> Result<reqwest::Response> {
     ctx.print.note(&format!("reading {}", clean(path)));
     let call = read_call(id, "download", path)
         .header("accept", to.map_or("application/x-tar".to_owned(), files::accepted_types))
@@ -79,12 +70,7 @@ async fn download(
     ctx.client.open(&call).await
 }
 
-async fn copy_here(
-    ctx: &Ctx,
-    args: &BackupRestoreArgs,
-    id: &str,
-    folder: &Path,
-) -> Result<(), CommandFailure> {
+async fn copy_here(ctx: &Ctx, args: &BackupRestoreArgs, id: &str, folder: &Path) -> Result<()> {
     if args.dry_run {
         for path in &args.paths {
             // The node sends its status only after it has found the path.
@@ -108,11 +94,7 @@ async fn copy_here(
 }
 
 /// Unpacks each path in the grain, with all attributes. Other files in a restored folder stay.
-async fn restore_files(
-    ctx: &Ctx,
-    args: &BackupRestoreArgs,
-    id: &str,
-) -> Result<(), CommandFailure> {
+async fn restore_files(ctx: &Ctx, args: &BackupRestoreArgs, id: &str) -> Result<()> {
     let name = &args.grain;
     let call = ApiCall::get(&["grains", name.as_str()]);
     let view: GrainView = ctx.json_about(GRAIN, name, &call).await?;
@@ -165,7 +147,7 @@ async fn restore_files(
 }
 
 /// Refuses a path in or above a child of a volume. The backup of the parent has only an empty folder there.
-fn require_own_path(view: &GrainView, path: &str) -> Result<(), CommandFailure> {
+fn require_own_path(view: &GrainView, path: &str) -> Result<()> {
     let root = std::path::Path::new("/");
     let path = root.join(path);
     let mut places =
@@ -192,7 +174,7 @@ struct Entry {
 
 /// Returns what makes a path look as in the backup. For a symbolic link, these are its target in its own place, and
 /// then the link: in the grain, the link may lead to other data by now. Fails if the backup lacks the path.
-async fn entries_of(ctx: &Ctx, id: &str, path: &str) -> Result<Vec<Entry>, CommandFailure> {
+async fn entries_of(ctx: &Ctx, id: &str, path: &str) -> Result<Vec<Entry>> {
     let (mut entries, mut next) = (Vec::new(), Some(path.to_owned()));
     while let Some(path) = next.take().filter(|_| entries.len() < LINKS_MAX) {
         let target = match link_target(ctx, id, &path).await {
@@ -214,7 +196,7 @@ async fn entries_of(ctx: &Ctx, id: &str, path: &str) -> Result<Vec<Entry>, Comma
 }
 
 /// Returns the target of a path in a backup, or `None` if it is no symbolic link.
-async fn link_target(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>, CommandFailure> {
+async fn link_target(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>> {
     let Some(name) = Path::new(path).file_name() else { return Ok(None) };
     let folder: FolderView =
         ctx.client.send_for_json(&read_call(id, "files", &folder_of(path))).await?;
@@ -227,7 +209,7 @@ async fn link_target(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>, 
 }
 
 /// Like [`link_target`], for a path that the list of a large folder lacks. The node may read all of it for this.
-async fn read_link(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>, CommandFailure> {
+async fn read_link(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>> {
     let answer = match ctx.client.open(&read_call(id, "download", path).query("link", true)).await {
         Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::BadRequest => {
             return Ok(None);
@@ -251,7 +233,7 @@ fn folder_of(path: &str) -> String {
 }
 
 /// Refuses a folder that the grain lacks. An upload would create it for root, and readable by all users.
-async fn require_folder(ctx: &Ctx, grain: &Name, folder: &str) -> Result<(), CommandFailure> {
+async fn require_folder(ctx: &Ctx, grain: &Name, folder: &str) -> Result<()> {
     if folder == "/" {
         return Ok(());
     }
@@ -274,7 +256,7 @@ async fn require_folder(ctx: &Ctx, grain: &Name, folder: &str) -> Result<(), Com
 }
 
 /// Takes a snapshot, from which replaced files can be copied back.
-async fn keep_snapshot(ctx: &Ctx, grain: &Name) -> Result<(), CommandFailure> {
+async fn keep_snapshot(ctx: &Ctx, grain: &Name) -> Result<()> {
     let name = jiff::Timestamp::now().strftime("before-restore-%Y%m%d-%H%M%S-%3f").to_string();
     let body = SnapshotBody {
         name: name.parse().map_err(|_| CommandFailure::local("the clock is wrong"))?,

@@ -16,7 +16,7 @@ use super::{Data, Tree, remove, unreadable, waiting};
 use crate::client::call::ApiCall;
 use crate::cmd::compose::Folder;
 use crate::cmd::{Ctx, app, grain};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// A directory that differs in so many passes is in use.
 const PASSES_MAX: usize = 3;
@@ -35,7 +35,7 @@ pub(in crate::cmd) async fn prepare(
     (folder, project): (&Folder, &Project),
     manifest: &mut Manifest,
     is_dry: bool,
-) -> Result<Option<FirstData>, CommandFailure> {
+) -> Result<Option<FirstData>> {
     let (name, ManifestKind::Grain(spec)) = (&project.name, &mut manifest.kind) else {
         return Ok(None);
     };
@@ -84,7 +84,7 @@ pub(in crate::cmd) async fn prepare(
 }
 
 /// Returns the bound paths of which the secret of the application would lose something.
-fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data, CommandFailure> {
+fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data> {
     let mut paths = BTreeMap::new();
     for bound in &project.bound {
         let is_needed = matches!(bound.in_secret, InSecret::Impossible(_));
@@ -119,7 +119,7 @@ fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data, CommandF
 }
 
 /// Copies new versions of read-only paths, and removes the unused ones. An undo finds those in its snapshot.
-async fn replace_hashed(ctx: &Ctx, name: &Name, data: &Data) -> Result<(), CommandFailure> {
+async fn replace_hashed(ctx: &Ctx, name: &Name, data: &Data) -> Result<()> {
     let index = super::index(ctx, name, &format!("/volumes/{HASHED_COPIES}")).await?;
     let grain = waiting::read(ctx, name).await?;
     for path in indexed_paths(BufReader::new(index)).map_while(Result::ok) {
@@ -136,7 +136,7 @@ async fn replace_hashed(ctx: &Ctx, name: &Name, data: &Data) -> Result<(), Comma
 
 /// Copies a path that no service of an existing grain mounts. A marker distinguishes an interrupted copy from the data
 /// of an earlier version.
-async fn add(ctx: &Ctx, name: &Name, tree: Tree) -> Result<(), CommandFailure> {
+async fn add(ctx: &Ctx, name: &Name, tree: Tree) -> Result<()> {
     let (grain, path) = (waiting::read(ctx, name).await?, format!("/volumes/{}", tree.place()));
     let marker = format!("/app.copying.{:.16}", blake3::hash(path.as_bytes()).to_hex());
     if !waiting::exists(ctx, name, &marker).await? && waiting::exists(ctx, name, &path).await? {
@@ -158,7 +158,7 @@ async fn copy_at_rest(
     data: &Data,
     grain: &GrainView,
     mut since: Timestamp,
-) -> Result<(), CommandFailure> {
+) -> Result<()> {
     let mut changed = String::new();
     for _ in 0..PASSES_MAX {
         let Some(path) = data.pass(ctx, grain, &mut since).await? else { return Ok(()) };
@@ -172,11 +172,7 @@ async fn copy_at_rest(
 
 impl FirstData {
     /// Copies the data, and puts the operation that starts the services into the result of `apply`.
-    pub(in crate::cmd) async fn deliver(
-        &self,
-        ctx: &Ctx,
-        applied: &mut ApplyView,
-    ) -> Result<(), CommandFailure> {
+    pub(in crate::cmd) async fn deliver(&self, ctx: &Ctx, applied: &mut ApplyView) -> Result<()> {
         let item = applied.items.iter_mut().find(|it| it.kind == "Grain" && it.name == self.grain);
         let Some(item) = item else { return Ok(()) };
         let copied = async {

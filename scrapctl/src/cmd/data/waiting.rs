@@ -11,12 +11,12 @@ use scrap_schema::time::Timestamp;
 use super::Data;
 use crate::client::call::ApiCall;
 use crate::cmd::{Ctx, changed_grain, operation, update};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// The snapshot of an import after its first pass.
 pub(in crate::cmd) const FIRST_PASS: &str = "import-first-pass";
 
-pub(in crate::cmd) async fn read(ctx: &Ctx, grain: &Name) -> Result<GrainView, CommandFailure> {
+pub(in crate::cmd) async fn read(ctx: &Ctx, grain: &Name) -> Result<GrainView> {
     ctx.client.send_for_json(&ApiCall::get(&["grains", grain.as_str()])).await
 }
 
@@ -44,7 +44,7 @@ impl Data {
         &self,
         ctx: &Ctx,
         name: &Name,
-    ) -> Result<(GrainView, Timestamp), CommandFailure> {
+    ) -> Result<(GrainView, Timestamp)> {
         let present = Vec::from_iter(read(ctx, name).await?.status.operation);
         succeed(ctx, operation::read_all(ctx, &present, present.len()).await?).await?;
         succeed(ctx, Vec::from_iter(changed_grain::start_of(ctx, name.as_str()).await?)).await?;
@@ -62,7 +62,7 @@ impl Data {
 }
 
 /// Removes what an earlier attempt has copied of a path that the project no longer has.
-async fn remove_part(ctx: &Ctx, grain: &GrainView, path: &str) -> Result<(), CommandFailure> {
+async fn remove_part(ctx: &Ctx, grain: &GrainView, path: &str) -> Result<()> {
     let name = &grain.metadata.name;
     if mounts(grain, path) {
         return Err(CommandFailure::local_with_hint(
@@ -85,24 +85,17 @@ pub(super) fn mounts(grain: &GrainView, place: &str) -> bool {
     services.flat_map(|it| &it.mounts).any(|it| it.source == place)
 }
 
-pub(super) async fn exists(ctx: &Ctx, grain: &Name, path: &str) -> Result<bool, CommandFailure> {
+pub(super) async fn exists(ctx: &Ctx, grain: &Name, path: &str) -> Result<bool> {
     Ok(!super::index(ctx, grain, path).await?.metadata().is_ok_and(|it| it.len() == 0))
 }
 
 /// Waits until operations have succeeded.
-pub(in crate::cmd) async fn succeed(
-    ctx: &Ctx,
-    begun: Vec<OperationView>,
-) -> Result<(), CommandFailure> {
+pub(in crate::cmd) async fn succeed(ctx: &Ctx, begun: Vec<OperationView>) -> Result<()> {
     let ended = operation::watch(ctx, begun, Some(operation::START_LIMIT)).await?;
     operation::check_ended(ctx, ended, OperationState::Succeeded).await
 }
 
-pub(in crate::cmd) async fn take_snapshot(
-    ctx: &Ctx,
-    grain: &Name,
-    name: &str,
-) -> Result<(), CommandFailure> {
+pub(in crate::cmd) async fn take_snapshot(ctx: &Ctx, grain: &Name, name: &str) -> Result<()> {
     let call = ApiCall::post(&["grains", grain.as_str(), "snapshots"])
         .json(&serde_json::json!({"name": name}));
     succeed(ctx, vec![ctx.client.send_for_json(&call).await?]).await
@@ -124,14 +117,14 @@ pub(in crate::cmd) async fn release(
     ctx: &Ctx,
     grain: &GrainView,
     running: bool,
-) -> Result<Vec<OperationView>, CommandFailure> {
+) -> Result<Vec<OperationView>> {
     let mut grain = grain.clone();
     grain.spec.running = running;
     grain.spec.app.iter_mut().for_each(|app| app.incoming = None);
     update::submit(ctx, &grain).await
 }
 
-pub(super) async fn require_same_owner(ctx: &Ctx, grain: &GrainView) -> Result<(), CommandFailure> {
+pub(super) async fn require_same_owner(ctx: &Ctx, grain: &GrainView) -> Result<()> {
     let now = read(ctx, &grain.metadata.name).await?.status;
     let is_same = now.epoch == grain.status.epoch && now.state != GrainState::Lost;
     if is_same { Ok(()) } else { Err(changed(&grain.metadata.name)) }

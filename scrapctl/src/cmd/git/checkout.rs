@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::cli::FollowArgs;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Time limit of one run of `git`. The timer starts no further run while one hangs.
 const GIT_LIMIT: Duration = Duration::from_secs(300);
@@ -24,7 +24,7 @@ pub(super) struct Checkout {
 }
 
 impl Checkout {
-    pub(super) async fn fetch(args: &FollowArgs) -> Result<Self, CommandFailure> {
+    pub(super) async fn fetch(args: &FollowArgs) -> Result<Self> {
         let failed = |error| CommandFailure::unwritable(std::env::temp_dir(), error);
         let private = Permissions::from_mode(0o700);
         let temporary = tempfile::Builder::new().permissions(private).tempdir().map_err(failed)?;
@@ -41,7 +41,7 @@ impl Checkout {
     }
 
     /// Returns the id of the commit, or of one of its directories.
-    pub(super) async fn id(&self, path: Option<&Path>) -> Result<String, CommandFailure> {
+    pub(super) async fn id(&self, path: Option<&Path>) -> Result<String> {
         let object = path.map_or_else(|| "HEAD".to_owned(), |it| format!("HEAD:{}", it.display()));
         let mut git = Command::new("git");
         git.arg("--git-dir").arg(self.temporary.path().join(".git"));
@@ -50,7 +50,7 @@ impl Checkout {
 }
 
 /// Returns the id of the newest commit, without fetching it.
-pub(super) async fn newest(args: &FollowArgs) -> Result<String, CommandFailure> {
+pub(super) async fn newest(args: &FollowArgs) -> Result<String> {
     let name = format!("refs/heads/{}", args.branch);
     let list = run(Command::new("git").args(["ls-remote", "--", &args.url, &name])).await?;
     let id = list.lines().find_map(|line| line.strip_suffix(&name)?.strip_suffix('\t'));
@@ -60,7 +60,7 @@ pub(super) async fn newest(args: &FollowArgs) -> Result<String, CommandFailure> 
     })
 }
 
-async fn run(git: &mut Command) -> Result<String, CommandFailure> {
+async fn run(git: &mut Command) -> Result<String> {
     let output =
         git.env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null()).kill_on_drop(true).output();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();

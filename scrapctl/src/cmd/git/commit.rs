@@ -22,7 +22,7 @@ use crate::client::call::ApiCall;
 use crate::cmd::manifest::{self, Options, Sources};
 use crate::cmd::names::Named;
 use crate::cmd::{Ctx, operation};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::failure;
 use crate::render::text::Theme;
 
@@ -52,7 +52,7 @@ pub(super) async fn apply(
     args: &FollowArgs,
     checkout: &Checkout,
     last: GitReport,
-) -> Result<GitReport, CommandFailure> {
+) -> Result<GitReport> {
     let commit = checkout.id(None).await?;
     let mut run = Run { ctx, report: GitReport { commit, retry: false, ..last } };
     let result = run.apply_all(args, checkout).await;
@@ -81,11 +81,7 @@ fn is_temporary(failure: &CommandFailure) -> bool {
 }
 
 impl Run<'_> {
-    async fn apply_all(
-        &mut self,
-        args: &FollowArgs,
-        checkout: &Checkout,
-    ) -> Result<(), CommandFailure> {
+    async fn apply_all(&mut self, args: &FollowArgs, checkout: &Checkout) -> Result<()> {
         let sources = Sources::read(self.ctx, &args.file, true, Some(&checkout.root))?;
         let (manifests, settings) =
             sources.manifests.into_iter().partition(|it| matches!(it.kind, ManifestKind::Grain(_)));
@@ -141,11 +137,7 @@ impl Run<'_> {
     }
 
     /// Adds a failure to the report. Returns it instead if the run cannot continue.
-    fn record(
-        &mut self,
-        subject: &str,
-        result: Result<(), CommandFailure>,
-    ) -> Result<(), CommandFailure> {
+    fn record(&mut self, subject: &str, result: Result<()>) -> Result<()> {
         let Err(error) = result else { return Ok(()) };
         if [Exit::Unreachable, Exit::Interrupted].map(Exit::code).contains(&error.exit()) {
             return Err(error);
@@ -165,7 +157,7 @@ impl Run<'_> {
     }
 
     /// Applies the changed objects of the kinds without annotations, such as policies.
-    async fn apply_settings(&mut self, mut manifests: Vec<Manifest>) -> Result<(), CommandFailure> {
+    async fn apply_settings(&mut self, mut manifests: Vec<Manifest>) -> Result<()> {
         let key = |it: &Manifest| format!("{} {}", it.kind.name(), it.metadata.name);
         manifests.retain(|it| self.report.hashes.get(&key(it)) != Some(&hash(it)));
         let sources = Sources { manifests, ..Sources::default() };
@@ -176,7 +168,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn apply_grain(&mut self, definition: &Definition) -> Result<(), CommandFailure> {
+    async fn apply_grain(&mut self, definition: &Definition) -> Result<()> {
         let (ctx, Definition { manifest, sources }) = (self.ctx, definition);
         let name = &manifest.metadata.name;
         let (present, mark) =
@@ -204,12 +196,7 @@ impl Run<'_> {
     }
 
     /// Reports why a grain differs from a definition that this run or an earlier one has applied.
-    async fn compare(
-        &mut self,
-        name: &Name,
-        sources: &Sources,
-        options: &Options,
-    ) -> Result<(), CommandFailure> {
+    async fn compare(&mut self, name: &Name, sources: &Sources, options: &Options) -> Result<()> {
         let (ctx, subject) = (self.ctx, format!("grains/{name}"));
         let all: Vec<OperationView> = ctx
             .client
@@ -242,7 +229,7 @@ impl Run<'_> {
 async fn read(
     mut all: Sources,
     checkout: &Checkout,
-) -> Result<(Vec<Definition>, BTreeMap<String, String>), CommandFailure> {
+) -> Result<(Vec<Definition>, BTreeMap<String, String>)> {
     let (mut definitions, mut folders) = (Vec::new(), BTreeMap::new());
     all.manifests.sort_by_key(|it| it.kind.name() != "Volume");
     for manifest in all.manifests {
@@ -289,7 +276,7 @@ fn removed<'a>(
     grains: &'a [GrainView],
     definitions: &[Definition],
     prune: bool,
-) -> Result<Vec<&'a GrainView>, CommandFailure> {
+) -> Result<Vec<&'a GrainView>> {
     let manifests =
         definitions.iter().map(|it| &it.manifest).filter(|it| it.kind.name() == "Grain");
     let names: Vec<&Name> = manifests.map(|it| &it.metadata.name).collect();
@@ -314,10 +301,7 @@ fn removed<'a>(
 }
 
 /// Returns a grain if it exists. Rejects one in the trash, which `apply` would replace with an empty grain.
-async fn present_grain(
-    ctx: &Ctx,
-    manifest: &Manifest,
-) -> Result<Option<GrainView>, CommandFailure> {
+async fn present_grain(ctx: &Ctx, manifest: &Manifest) -> Result<Option<GrainView>> {
     let name = &manifest.metadata.name;
     match ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await {
         Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => (),

@@ -11,7 +11,7 @@ use crate::client::call::ApiCall;
 use crate::cmd::data::Data;
 use crate::cmd::data::waiting::{self, FIRST_PASS};
 use crate::cmd::{Ctx, operation};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// The trial needs a snapshot, and waits until another node has it. For more data than this, an earlier snapshot takes
 /// most of this work out of the downtime.
@@ -36,7 +36,7 @@ pub(super) async fn run(
     name: &Name,
     (source, data): (&Source, &Data),
     journal: &mut Journal,
-) -> Result<Times, CommandFailure> {
+) -> Result<Times> {
     let (grain, mut since) = data.begin(ctx, name).await?;
     ctx.print.note("copying the data while the containers run");
     let began = Instant::now();
@@ -89,7 +89,7 @@ pub(super) async fn recover(
     name: &Name,
     journal: &mut Journal,
     cancel: bool,
-) -> Result<bool, CommandFailure> {
+) -> Result<bool> {
     let unknown = |failure| {
         CommandFailure::local_with_hint(
             format!("the containers stay stopped, because grain {name} may run: {failure}"),
@@ -109,7 +109,7 @@ pub(super) async fn recover(
 }
 
 /// Waits until the grain has passed its trial, or until no request can start its services any more.
-async fn has_started(ctx: &Ctx, name: &Name, cancel: bool) -> Result<bool, CommandFailure> {
+async fn has_started(ctx: &Ctx, name: &Name, cancel: bool) -> Result<bool> {
     loop {
         let GrainView { spec, status, .. } = waiting::read(ctx, name).await?;
         let is_on_trial = status.updates.is_some_and(|it| it.on_trial);

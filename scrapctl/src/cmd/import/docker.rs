@@ -11,12 +11,12 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::client::upload::{self, BodySource};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 const AS_ROOT: &str = "run this command as root on the Docker host, while Docker runs";
 
 /// Runs a command with fixed `words` for some objects. Returns its output.
-pub(super) fn run(words: &str, objects: &[&str]) -> Result<String, CommandFailure> {
+pub(super) fn run(words: &str, objects: &[&str]) -> Result<String> {
     let failed = |why: &str| {
         CommandFailure::local_with_hint(
             format!("`docker {words}` has failed: {}", why.trim()),
@@ -32,7 +32,7 @@ pub(super) fn run(words: &str, objects: &[&str]) -> Result<String, CommandFailur
     }
 }
 
-fn parse<T: DeserializeOwned>(text: &str) -> Result<T, CommandFailure> {
+fn parse<T: DeserializeOwned>(text: &str) -> Result<T> {
     serde_json::from_str(text)
         .map_err(|it| CommandFailure::local(format!("cannot read the output of `docker`: {it}")))
 }
@@ -41,7 +41,7 @@ fn parse<T: DeserializeOwned>(text: &str) -> Result<T, CommandFailure> {
 pub(super) fn inspect<'a, T: DeserializeOwned>(
     kind: &str,
     names: impl Iterator<Item = &'a str>,
-) -> Result<Vec<T>, CommandFailure> {
+) -> Result<Vec<T>> {
     let names = Vec::from_iter(names);
     if names.is_empty() { Ok(Vec::new()) } else { parse(&run(&format!("{kind} inspect"), &names)?) }
 }
@@ -51,7 +51,7 @@ pub(super) fn host_name() -> String {
 }
 
 /// Fails unless this process can read the files of Docker, with the owners that containers see.
-pub(super) fn require_local() -> Result<(), CommandFailure> {
+pub(super) fn require_local() -> Result<()> {
     let info: Value = parse(&run("info --format", &["{{json .}}"])?)?;
     let (options, root) = (info["SecurityOptions"].to_string(), info["DockerRootDir"].as_str());
     if options.contains("name=rootless") || options.contains("name=userns") {
@@ -71,7 +71,7 @@ pub(super) fn require_local() -> Result<(), CommandFailure> {
 }
 
 /// Returns all containers, except those that `docker compose run` has left.
-pub(super) fn containers() -> Result<Vec<Container>, CommandFailure> {
+pub(super) fn containers() -> Result<Vec<Container>> {
     let mut all: Vec<Container> = inspect("container", run("ps --all --quiet", &[])?.lines())?;
     all.retain(|it| it.is_running() || !it.is_one_off());
     all.sort_by(|one, other| one.name().cmp(other.name()));
@@ -79,7 +79,7 @@ pub(super) fn containers() -> Result<Vec<Container>, CommandFailure> {
 }
 
 /// Adds what containers have from their images and volumes.
-pub(super) fn complete(containers: &mut [Container]) -> Result<(), CommandFailure> {
+pub(super) fn complete(containers: &mut [Container]) -> Result<()> {
     let images: Vec<Value> = inspect("image", containers.iter().map(|it| it.image.as_str()))?;
     let names = containers.iter().flat_map(|it| &it.mounts).filter_map(|it| it.name.as_deref());
     let volumes: Vec<Value> = inspect("volume", names)?;
@@ -104,7 +104,7 @@ pub(super) fn complete(containers: &mut [Container]) -> Result<(), CommandFailur
 
 /// Fails if a bound path was moved, replaced or deleted while its container runs. The stop could lose the last copy.
 #[cfg(target_os = "linux")]
-pub(super) fn require_same_files(container: &Container) -> Result<(), CommandFailure> {
+pub(super) fn require_same_files(container: &Container) -> Result<()> {
     use rustix::fs::{Mode, OFlags, ResolveFlags, Stat, fstat, open, openat2, stat};
     let Some(root) = container.pid().map(|pid| format!("/proc/{pid}/root")) else { return Ok(()) };
     let (identity, flags) = (|it: Stat| (it.st_dev, it.st_ino), OFlags::PATH | OFlags::CLOEXEC);

@@ -12,7 +12,7 @@ use scrap_schema::api::GrainView;
 use serde::{Deserialize, Serialize};
 
 use super::docker;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 const RECORD: &str = "journal.json";
 
@@ -67,7 +67,7 @@ pub(super) fn is_handed_over(container: &Container) -> bool {
 }
 
 impl Journal {
-    pub(super) fn open(project: &str) -> Result<Self, CommandFailure> {
+    pub(super) fn open(project: &str) -> Result<Self> {
         let (folder, path) = (directory(project), directory(project).join(RECORD));
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         let lock = created
@@ -83,7 +83,7 @@ impl Journal {
         Ok(Self { record: record.map_err(|it| CommandFailure::unreadable(&path, it))?, path, lock })
     }
 
-    fn store(&self) -> Result<(), CommandFailure> {
+    fn store(&self) -> Result<()> {
         let new = self.path.with_extension("new");
         let stored = File::create(&new).and_then(|mut file| {
             file.write_all(&serde_json::to_vec(&self.record)?)?;
@@ -116,11 +116,7 @@ impl Journal {
     }
 
     /// Removes the restart policies of containers, which would start them at the next boot.
-    pub(super) fn disarm(
-        &mut self,
-        grain: &GrainView,
-        containers: &[Container],
-    ) -> Result<(), CommandFailure> {
+    pub(super) fn disarm(&mut self, grain: &GrainView, containers: &[Container]) -> Result<()> {
         let before = |it: &Container| Before {
             id: it.id.clone(),
             name: it.name().to_owned(),
@@ -139,19 +135,19 @@ impl Journal {
     }
 
     /// Stops each container before those that it depends on.
-    pub(super) fn stop(&self) -> Result<(), CommandFailure> {
+    pub(super) fn stop(&self) -> Result<()> {
         let mut running = self.record.containers.iter().rev().filter(|it| it.was_running);
         running.try_for_each(|it| docker::run("stop", &[&it.id]).map(drop))
     }
 
-    pub(super) fn permit_start(&mut self, stopped: &[Container]) -> Result<(), CommandFailure> {
+    pub(super) fn permit_start(&mut self, stopped: &[Container]) -> Result<()> {
         self.record.may_run = true;
         self.record.starts = stopped.iter().map(Container::last_start).collect();
         self.store()
     }
 
     /// Gives the containers their policies and their state back. Returns whether there were any.
-    pub(super) fn restore(&mut self) -> Result<bool, CommandFailure> {
+    pub(super) fn restore(&mut self) -> Result<bool> {
         if self.record.containers.is_empty() {
             return Ok(false);
         }

@@ -10,7 +10,7 @@ use super::{Source, docker, journal};
 use crate::cli::ListArgs;
 use crate::cmd::data::Data;
 use crate::cmd::{Ctx, show};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::{clean, count, short_size};
 
@@ -68,7 +68,7 @@ fn examine<'a>(all: &[Container], name: &'a str) -> Candidate<'a> {
     found
 }
 
-pub(super) fn list(ctx: &Ctx) -> Result<(), CommandFailure> {
+pub(super) fn list(ctx: &Ctx) -> Result<()> {
     let containers = docker::containers()?;
     let names: BTreeSet<&str> = containers.iter().map(Container::project).collect();
     let all: Vec<_> = names.into_iter().map(|name| examine(&containers, name)).collect();

@@ -10,7 +10,7 @@ use scrap_schema::id::Name;
 use super::{docker, journal};
 use crate::cmd::compose::{Folder, LocalProject};
 use crate::cmd::{Ctx, show};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 /// Containers write here without expecting to keep it.
 const SCRATCH: [&str; 8] = [
@@ -38,15 +38,11 @@ pub(super) struct Source {
 
 impl Source {
     /// Finds a project. `grain` replaces its name.
-    pub(super) fn find(name: &str, grain: Option<&Name>) -> Result<Self, CommandFailure> {
+    pub(super) fn find(name: &str, grain: Option<&Name>) -> Result<Self> {
         Self::among(docker::containers()?, name, grain)
     }
 
-    pub(super) fn among(
-        all: Vec<Container>,
-        name: &str,
-        grain: Option<&Name>,
-    ) -> Result<Self, CommandFailure> {
+    pub(super) fn among(all: Vec<Container>, name: &str, grain: Option<&Name>) -> Result<Self> {
         let (mut containers, mut others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| it.project() == name);
         docker::complete(&mut containers)?;
@@ -85,7 +81,7 @@ impl Source {
     }
 
     /// Writes the compose file for containers without one, so that the user can change and keep it.
-    pub(super) fn write_description(&self, ctx: &Ctx) -> Result<(), CommandFailure> {
+    pub(super) fn write_description(&self, ctx: &Ctx) -> Result<()> {
         let Folder { path, replaced, .. } = &self.local.folder;
         if !self.is_described {
             return Ok(());
@@ -104,7 +100,7 @@ impl Source {
     }
 
     /// Returns the project, and the paths of its data by their places in the grain.
-    pub(super) fn read(&self) -> Result<(Project, BTreeMap<String, PathBuf>), CommandFailure> {
+    pub(super) fn read(&self) -> Result<(Project, BTreeMap<String, PathBuf>)> {
         #[cfg(target_os = "linux")]
         self.containers.iter().try_for_each(docker::require_same_files)?;
         let mut project = self.local.read(Some(&built_images(&self.containers)))?;
@@ -115,7 +111,7 @@ impl Source {
     }
 
     /// Returns the notices about other containers, and about files outside of volumes.
-    fn left_behind(&self) -> Result<Vec<Remark>, CommandFailure> {
+    fn left_behind(&self) -> Result<Vec<Remark>> {
         let (mut peers, mut sharing, mut unsaved) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let paths = |it: &Container| {
@@ -186,7 +182,7 @@ impl Source {
         Ok(notices.into_iter().filter(|it| !it.0.is_empty()).map(remark).collect())
     }
 
-    pub(super) fn present(&self) -> Result<Vec<Container>, CommandFailure> {
+    pub(super) fn present(&self) -> Result<Vec<Container>> {
         Ok(docker::containers()?.into_iter().filter(|it| it.project() == self.name).collect())
     }
 
@@ -214,7 +210,7 @@ impl Source {
     }
 
     /// Returns the present state of the containers. Fails if one was replaced, because it can have another image.
-    pub(super) fn unchanged(&self) -> Result<Vec<Container>, CommandFailure> {
+    pub(super) fn unchanged(&self) -> Result<Vec<Container>> {
         let present = self.present()?;
         if present.iter().map(|it| &it.id).eq(self.containers.iter().map(|it| &it.id)) {
             return Ok(present);
@@ -255,7 +251,7 @@ fn files_of(containers: &[Container]) -> Option<(Folder, Vec<String>)> {
 }
 
 /// Returns a directory with a project for these containers. Its files are in memory unless they exist.
-fn description(path: PathBuf, containers: &[Container]) -> Result<Folder, CommandFailure> {
+fn description(path: PathBuf, containers: &[Container]) -> Result<Folder> {
     let mut folder = Folder::new(path, None);
     if !folder.path.join("compose.yaml").exists() {
         let networks: BTreeSet<&str> = containers.iter().flat_map(Container::networks).collect();

@@ -13,7 +13,7 @@ use scrap_schema::strict::{SAVE_AS_UTF8, decode_text};
 
 use crate::cmd::Ctx;
 use crate::cmd::compose::{self, LocalProject, confine};
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 /// Number of skipped files that a note names.
@@ -34,7 +34,7 @@ impl Sources {
         paths: &[PathBuf],
         recursive: bool,
         checkout: Option<&Path>,
-    ) -> Result<Self, CommandFailure> {
+    ) -> Result<Self> {
         let Search { texts, skipped, mut closed, .. } = Search::run(paths, recursive, checkout)?;
         if !skipped.is_empty() {
             let shown: Vec<_> = skipped.iter().take(SKIPPED_SHOWN).map(|it| clean(it)).collect();
@@ -99,7 +99,7 @@ fn has_data(local: &LocalProject, folder: &Path) -> bool {
 }
 
 /// Fails if a file was found in a directory that a service writes. Any user of this service can have put it there.
-fn reject_files_in_data(local: &LocalProject, found: &[PathBuf]) -> Result<(), CommandFailure> {
+fn reject_files_in_data(local: &LocalProject, found: &[PathBuf]) -> Result<()> {
     let mut inner =
         found.iter().filter_map(|file| Some((file, place_of(local, file.parent()?)?))).peekable();
     let Some(project) = inner.peek().and_then(|_| local.read(None).ok()) else { return Ok(()) };
@@ -133,7 +133,7 @@ fn is_manifest(text: &str) -> bool {
 }
 
 /// Reads a file that contains exactly one grain.
-pub(crate) fn read_single_grain(file: &Path) -> Result<Manifest, CommandFailure> {
+pub(crate) fn read_single_grain(file: &Path) -> Result<Manifest> {
     let manifests = read(std::slice::from_ref(&file.to_owned()), false)?;
     let [manifest] = <[Manifest; 1]>::try_from(manifests).map_err(|all| {
         CommandFailure::usage(format!("expected one grain, found {} manifests", all.len()))
@@ -145,11 +145,11 @@ pub(crate) fn read_single_grain(file: &Path) -> Result<Manifest, CommandFailure>
 }
 
 /// Reads all manifests from files, directories and stdin. Reports all errors at once.
-pub(crate) fn read(paths: &[PathBuf], recursive: bool) -> Result<Vec<Manifest>, CommandFailure> {
+pub(crate) fn read(paths: &[PathBuf], recursive: bool) -> Result<Vec<Manifest>> {
     parse_texts(Search::run(paths, recursive, None)?.texts)
 }
 
-fn parse_texts(texts: Vec<(String, String)>) -> Result<Vec<Manifest>, CommandFailure> {
+fn parse_texts(texts: Vec<(String, String)>) -> Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     let mut faults = Vec::new();
     let mut seen: BTreeMap<(String, String), String> = BTreeMap::new();
@@ -195,11 +195,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn run(
-        paths: &[PathBuf],
-        recursive: bool,
-        checkout: Option<&'a Path>,
-    ) -> Result<Self, CommandFailure> {
+    fn run(paths: &[PathBuf], recursive: bool, checkout: Option<&'a Path>) -> Result<Self> {
         let mut search = Self {
             recursive,
             checkout,
@@ -230,18 +226,18 @@ impl<'a> Search<'a> {
         Ok(search)
     }
 
-    fn resolve(&self, path: &Path) -> Result<PathBuf, CommandFailure> {
+    fn resolve(&self, path: &Path) -> Result<PathBuf> {
         confine(&self.checkout.unwrap_or(Path::new("")).join(path), self.checkout)
             .map_err(|source| CommandFailure::unreadable(path, source))
     }
 
-    fn read(&self, path: &Path) -> Result<Vec<u8>, CommandFailure> {
+    fn read(&self, path: &Path) -> Result<Vec<u8>> {
         std::fs::read(self.resolve(path)?)
             .map_err(|source| CommandFailure::unreadable(path, source))
     }
 
     /// Adds the files of a directory, sorted by name, so that the order is the same on every machine.
-    fn add_folder(&mut self, path: &Path, mut in_project: bool) -> Result<(), CommandFailure> {
+    fn add_folder(&mut self, path: &Path, mut in_project: bool) -> Result<()> {
         let failed = |source| CommandFailure::unreadable(path, source);
         let entries = std::fs::read_dir(self.resolve(path)?).map_err(failed)?;
         let mut entries = entries.collect::<Result<Vec<_>, _>>().map_err(failed)?;
@@ -309,7 +305,7 @@ fn empty_folder_hint(folder: &Path, recursive: bool) -> Option<String> {
 }
 
 /// Returns the name of a file and its text.
-fn decode(name: String, bytes: &[u8]) -> Result<(String, String), CommandFailure> {
+fn decode(name: String, bytes: &[u8]) -> Result<(String, String)> {
     match decode_text(bytes) {
         Ok(text) => Ok((name, text)),
         Err(error) => {

@@ -14,7 +14,7 @@ use super::DETAILS_WITHIN;
 use super::many::{self, read_all};
 use crate::client::call::ApiCall;
 use crate::cmd::Ctx;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 use crate::progress::ProgressView;
 use crate::render::operations;
 
@@ -33,7 +33,7 @@ pub(crate) async fn watch(
     ctx: &Ctx,
     begun: Vec<OperationView>,
     limit: Option<Duration>,
-) -> Result<Vec<OperationView>, CommandFailure> {
+) -> Result<Vec<OperationView>> {
     let deadline = ctx.client.deadline().or_else(|| limit.map(|limit| Instant::now() + limit));
     let interrupted = wait_for_interrupt();
     let progress = ProgressView::new(ctx.settings.progress, &ctx.print, begun.len());
@@ -160,7 +160,7 @@ async fn watch_one(
     ctx: &Ctx,
     mut followed: Followed,
     show: &impl Fn(&mut Followed),
-) -> Result<OperationView, CommandFailure> {
+) -> Result<OperationView> {
     let id = followed.current.id;
     let call = ApiCall::get(&["operations", &id.to_string()])
         .query("wait", format!("{}s", POLL.as_secs()))
@@ -182,7 +182,7 @@ async fn watch_many(
     ctx: &Ctx,
     mut all: Vec<Followed>,
     show: &impl Fn(&mut Followed),
-) -> Result<Vec<OperationView>, CommandFailure> {
+) -> Result<Vec<OperationView>> {
     all.iter_mut().for_each(show);
     let begun = all.len();
     loop {

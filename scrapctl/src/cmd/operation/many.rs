@@ -8,7 +8,7 @@ use scrap_schema::id::OperationId;
 use super::follow::{RETRY_FOR, describe_lost_contact};
 use crate::client::call::ApiCall;
 use crate::cmd::Ctx;
-use crate::failure::CommandFailure;
+use crate::failure::Result;
 
 /// Up to this number, each operation has its own requests.
 pub(super) const FEW: usize = 16;
@@ -21,7 +21,7 @@ pub(crate) async fn read_all(
     ctx: &Ctx,
     ids: &[OperationId],
     begun: usize,
-) -> Result<Vec<OperationView>, CommandFailure> {
+) -> Result<Vec<OperationView>> {
     let mut listed = BTreeMap::new();
     if let Some(first) = ids.first().filter(|_| ids.len() > FEW) {
         let call = ApiCall::get(&["operations"]).query("limit", begun.saturating_add(OTHERS));

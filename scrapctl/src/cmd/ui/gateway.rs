@@ -26,7 +26,7 @@ use scrap_wire::dashboard::{Provenance, ROOT, cookie, file_for};
 use tokio::net::TcpStream;
 
 use crate::cmd::Ctx;
-use crate::failure::CommandFailure;
+use crate::failure::{CommandFailure, Result};
 
 type Response = hyper::Response<reqwest::Body>;
 
@@ -60,17 +60,13 @@ pub(super) struct Gateway<'a> {
 }
 
 impl<'a> Gateway<'a> {
-    pub(super) fn new(
-        ctx: &'a Ctx,
-        port: u16,
-        files: Option<PathBuf>,
-    ) -> Result<Self, CommandFailure> {
+    pub(super) fn new(ctx: &'a Ctx, port: u16, files: Option<PathBuf>) -> Result<Self> {
         let (secret, code) = (random_text()?, RefCell::new(random_text()?));
         Ok(Self { ctx, cookie: format!("scrap-ui-{port}"), port, files, secret, code })
     }
 
     /// Prints and returns a link, which replaces the previous one.
-    pub(super) fn print_new_link(&self) -> Result<String, CommandFailure> {
+    pub(super) fn print_new_link(&self) -> Result<String> {
         self.code.replace(random_text()?);
         let link = format!("http://127.0.0.1:{}{ROOT}#code={}", self.port, self.code.borrow());
         self.ctx.print.out(&link)?;
@@ -206,7 +202,7 @@ async fn read(body: Incoming, max: usize) -> Result<Bytes, Box<Problem>> {
 }
 
 /// Returns 128 random bits as text.
-fn random_text() -> Result<String, CommandFailure> {
+fn random_text() -> Result<String> {
     let bytes = generate::<[u8; 16]>(&SystemRandom::new());
     let bytes =
         bytes.map_err(|_| CommandFailure::local("this machine provides no random numbers"))?;
