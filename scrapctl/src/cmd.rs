@@ -121,6 +121,12 @@ impl Ctx {
         self.old.get()
     }
 
+    /// Prints a failure that the command does not return.
+    fn print_failure(&self, failure: &CommandFailure) {
+        let (verbose, theme) = (self.settings.verbose, self.print.err_theme());
+        self.print.err(&crate::render::failure::text(failure, verbose, &self.clock(), theme));
+    }
+
     /// Sends a read request. Without a leader, table output falls back to the state of one node and its age; the
     /// formats for programs return an error.
     pub(crate) async fn read<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T> {

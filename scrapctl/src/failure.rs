@@ -199,6 +199,21 @@ impl CommandFailure {
         Self::File { what: "cannot write", path: path.into(), source }
     }
 
+    /// Creates a timeout after which no operation continues.
+    pub(crate) fn timeout(what: impl Into<String>) -> Self {
+        Self::Timeout { what: what.into(), operations: Vec::new() }
+    }
+
+    /// Creates the failure for the end of `--timeout`. These operations continue.
+    pub(crate) fn expired(operations: Vec<OperationId>) -> Self {
+        Self::Timeout { what: "the time limit of --timeout has expired".to_owned(), operations }
+    }
+
+    /// Returns whether the cluster has rejected the request with this code.
+    pub(crate) fn has_code(&self, code: Code) -> bool {
+        matches!(self, Self::Problem { problem, .. } if problem.code == code)
+    }
+
     /// Returns the exit status. [`Exit`] lists all values.
     pub(crate) fn exit(&self) -> u8 {
         match self {

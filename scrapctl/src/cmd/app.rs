@@ -90,7 +90,7 @@ pub(super) async fn present_grain(ctx: &Ctx, name: &Name) -> Result<Option<Manif
             format!("grain {name} exists, and is no application"),
             "choose another name; in a compose file with `name:` at the top",
         )),
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => Ok(None),
+        Err(failure) if failure.has_code(Code::NotFound) => Ok(None),
         Err(failure) => Err(failure),
     }
 }

@@ -34,16 +34,13 @@ pub(crate) async fn audit(ctx: &Ctx, args: &AuditArgs) -> Result<()> {
 async fn verify(ctx: &Ctx) -> Result<()> {
     let view: AuditView = ctx.read(ApiCall::get(&["audit"]).query("limit", u32::MAX)).await?;
     if let Some(entry) = first_broken_entry(&view.entries) {
-        return Err(CommandFailure::Local {
-            message: format!(
+        return Err(CommandFailure::local_with_hint(
+            format!(
                 "hash chain broken at entry {}.{} of {}: the audit log was modified",
                 entry.index, entry.place, entry.at
             ),
-            hint: Some(
-                "compare with other nodes: scrapctl --server NODE --stale audit --verify"
-                    .to_owned(),
-            ),
-        });
+            "compare with other nodes: scrapctl --server NODE --stale audit --verify",
+        ));
     }
     // Refusals have a hash chain of their own: unauthenticated clients can cause them, and they are deleted earlier.
     let newest = |refused: bool| {

@@ -66,7 +66,7 @@ async fn check(ctx: &Ctx, view: &NodeView) -> Result<NodeFindings> {
             (Some(kernel), checks)
         }
         Err(failure) if failure.exit() == Exit::Denied.code() => return Err(failure),
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
+        Err(failure) if failure.has_code(Code::NotFound) => {
             let message = "it was not checked: its version, or that of the node that was asked, has no checks";
             (None, vec![Warning.check("daemon", message, "upgrade it: docs/upgrade.md")])
         }

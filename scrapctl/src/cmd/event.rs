@@ -116,8 +116,7 @@ async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
         let next = tokio::select! {
             next = follow.next() => next,
             () = operation::wait_for_deadline(ctx.client.deadline()) => {
-                let what = "the time limit of --timeout has expired".to_owned();
-                return Err(CommandFailure::Timeout { what, operations: Vec::new() });
+                return Err(CommandFailure::expired(Vec::new()));
             }
         };
         match ctx.with_name_hint(next, &names).await? {

@@ -113,16 +113,8 @@ fn exit_with(ctx: &Ctx, result: Result<u8>) -> Result<()> {
         Ok(status) => Err(CommandFailure::Status(status)),
         Err(failure @ (CommandFailure::Status(_) | CommandFailure::Stdout(_))) => Err(failure),
         Err(failure) => {
-            let status = match &failure {
-                CommandFailure::Problem { problem, .. } if problem.code == Code::BadRequest => {
-                    NOT_RUN
-                }
-                _ => FAILED,
-            };
-            let clock = ctx.clock();
-            let verbose = ctx.settings.verbose;
-            let theme = ctx.print.err_theme();
-            ctx.print.err(&crate::render::failure::text(&failure, verbose, &clock, theme));
+            ctx.print_failure(&failure);
+            let status = if failure.has_code(Code::BadRequest) { NOT_RUN } else { FAILED };
             Err(CommandFailure::Status(status))
         }
     }
@@ -163,8 +155,8 @@ async fn run(ctx: &Ctx, args: &ExecArgs) -> Result<u8> {
         let body = ExecBody { tty: true, window, ..body.clone() };
         match terminal::run_interactive(ctx, call(), request_line(&body), false).await {
             // The user did not request a terminal, so run the program without one.
-            Err(CommandFailure::Problem { problem, .. })
-                if problem.code == Code::Unsupported && !args.tty && body.user.is_none() => {}
+            Err(failure)
+                if failure.has_code(Code::Unsupported) && !args.tty && body.user.is_none() => {}
             other => return ctx.with_name_hint(other, &[(GRAIN, name)]).await,
         }
     }

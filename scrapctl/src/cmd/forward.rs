@@ -46,10 +46,9 @@ pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<()> {
     tokio::select! {
         ended = try_join_all(serving) => ended.map(drop),
         () = interrupted => Ok(()),
-        () = operation::wait_for_deadline(ctx.client.deadline()) => Err(CommandFailure::Timeout {
-            what: "the time limit of --timeout has expired".to_owned(),
-            operations: Vec::new(),
-        }),
+        () = operation::wait_for_deadline(ctx.client.deadline()) => {
+            Err(CommandFailure::expired(Vec::new()))
+        }
     }
 }
 
@@ -114,8 +113,7 @@ async fn carry(ctx: &Ctx, grain: &Name, port: u16, mut connection: TcpStream) {
         result = write_output(ctx, &call, to_client) => result,
     };
     if let Err(failure) = ctx.with_name_hint(result, &[(GRAIN, grain)]).await {
-        let (verbose, theme) = (ctx.settings.verbose, ctx.print.err_theme());
-        ctx.print.err(&crate::render::failure::text(&failure, verbose, &ctx.clock(), theme));
+        ctx.print_failure(&failure);
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) async fn power(ctx: &Ctx, verb: &'static str, args: &GrainPowerArgs) 
 pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun, grain: &Name) -> Result<()> {
     let mut key = grain.to_string();
     let mut read = ctx.client.send(&ApiCall::get(&["grains", &key])).await;
-    if args.purge && is_missing(&read) {
+    if args.purge && read.as_ref().is_err_and(|it| it.has_code(Code::NotFound)) {
         // The user probably means a grain in the trash.
         if let Some(id) = in_trash(ctx, grain).await? {
             key = id;
@@ -184,10 +184,6 @@ fn purge_question(grain: &GrainView, clock: &LocalClock) -> String {
         question.push_str(&format!("\n  {id}: {newer}, written until {until}"));
     }
     question
-}
-
-fn is_missing(read: &Result<ApiResponse>) -> bool {
-    matches!(read, Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound)
 }
 
 /// Returns the id of the grain with this name in the trash. Returns an error if there are several.

@@ -82,9 +82,7 @@ pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<()> {
 /// Returns the grain of an earlier attempt. Fails if another one has its name.
 async fn own_grain(ctx: &Ctx, name: &Name, journal: &Journal) -> Result<Option<GrainView>> {
     let grain = match waiting::read(ctx, name).await {
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
-            return Ok(None);
-        }
+        Err(failure) if failure.has_code(Code::NotFound) => return Ok(None),
         read => read?,
     };
     let host = grain.spec.incoming().and_then(|it| it.docker_host.clone());

@@ -57,9 +57,7 @@ struct Inventory {
 pub(crate) async fn inventory(ctx: &Ctx, args: &InventoryArgs) -> Result<()> {
     let nodes = match ctx.read::<Vec<NodeView>>(ApiCall::get(&["nodes"])).await {
         // A token for the grains of one user cannot list nodes.
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::Forbidden => {
-            Vec::new()
-        }
+        Err(failure) if failure.has_code(Code::Forbidden) => Vec::new(),
         nodes => nodes?,
     };
     ctx.client.store_node_addresses(&nodes);

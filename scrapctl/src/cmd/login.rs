@@ -59,9 +59,7 @@ fn store_connection_string(ctx: &Ctx, name: &str, pass: &ConnectionString) -> Re
 /// Ends a login on every node. It is not an error if the login has expired.
 async fn end_login(ctx: &Ctx, token: &Name) -> Result<()> {
     match ctx.client.send(&ApiCall::delete(&["login", token.as_str()], None)).await {
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::Unauthenticated => {
-            Ok(())
-        }
+        Err(failure) if failure.has_code(Code::Unauthenticated) => Ok(()),
         answer => answer.map(drop),
     }
 }
@@ -77,10 +75,7 @@ pub(crate) async fn login(ctx: &Ctx) -> Result<()> {
     let created = wait_for_approval(ctx, LoginCompletion { ask, code: None, state: None }).await;
     let created = created.map_err(|failure| match failure {
         CommandFailure::Unreachable { .. } if has_passed(ctx.client.deadline()) => {
-            CommandFailure::Timeout {
-                what: "the login was not approved within the time limit".to_owned(),
-                operations: Vec::new(),
-            }
+            CommandFailure::timeout("the login was not approved within the time limit")
         }
         other => other,
     })?;

@@ -58,15 +58,13 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
         let end = match print_part(ctx, name, part, args.service.as_deref()).await {
             Ok(end) => end,
             // A node of version 0.1.6 returns the lines of all services.
-            Err(CommandFailure::Problem { problem, .. })
-                if problem.code == Code::UnknownField && part.node_filters =>
-            {
+            Err(failure) if failure.has_code(Code::UnknownField) && part.node_filters => {
                 part.node_filters = false;
                 continue;
             }
             // A node of the first release supports neither times nor epochs.
-            Err(CommandFailure::Problem { problem, .. })
-                if problem.code == Code::UnknownField
+            Err(failure)
+                if failure.has_code(Code::UnknownField)
                     && (part.after.is_some() || part.timestamps && !args.timestamps) =>
             {
                 part.tail = part.after.map_or(part.tail, |_| Some(0));
@@ -139,9 +137,7 @@ async fn print_part(
     let opened = ctx.client.open(&call).await;
     let response = match ctx.with_name_hint(opened, &[(GRAIN, name)]).await {
         Ok(response) => response,
-        Err(CommandFailure::Problem { problem, .. })
-            if part.follow && problem.code == Code::NotRunning =>
-        {
+        Err(failure) if part.follow && failure.has_code(Code::NotRunning) => {
             return Ok(None);
         }
         Err(failure) => return Err(failure),

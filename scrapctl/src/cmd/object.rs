@@ -125,13 +125,10 @@ fn changed_manifest(before: &Manifest, file: &PathBuf) -> Result<Option<Manifest
         CommandFailure::usage(format!("expected one manifest, found {}", all.len()))
     })?;
     if after.kind.name() != before.kind.name() || after.metadata.name != before.metadata.name {
-        return Err(CommandFailure::Usage {
-            message: "kind and name cannot be changed".to_owned(),
-            hint: Some(
-                "to change a name: `scrapctl rename GRAIN NEW`, `scrapctl node rename NODE NEW`"
-                    .to_owned(),
-            ),
-        });
+        return Err(CommandFailure::usage_with_hint(
+            "kind and name cannot be changed",
+            "to change a name: `scrapctl rename GRAIN NEW`, `scrapctl node rename NODE NEW`",
+        ));
     }
     let is_unchanged = after.kind == before.kind && after.metadata == before.metadata;
     Ok((!is_unchanged).then_some(after))

@@ -52,9 +52,7 @@ async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<()> {
     let call = ApiCall::new(reqwest::Method::PUT, &["secrets", args.name.as_str()]);
     let call = call.bytes("application/octet-stream", value);
     let view: SecretView = match ctx.client.send_for_json(&call).await {
-        Err(CommandFailure::Problem { problem, .. })
-            if is_empty && problem.code == Code::BadRequest =>
-        {
+        Err(failure) if is_empty && failure.has_code(Code::BadRequest) => {
             return Err(empty_value(args));
         }
         answer => answer?,

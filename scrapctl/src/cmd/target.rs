@@ -113,10 +113,9 @@ pub(super) async fn until_idle(ctx: &Ctx, name: &Name, needs_disk: bool) -> Resu
 pub(super) async fn pause(ctx: &Ctx, unfinished: &str) -> Result<()> {
     tokio::time::sleep(POLL).await;
     match operation::has_passed(ctx.client.deadline().map(|deadline| deadline - POLL)) {
-        true => Err(CommandFailure::Timeout {
-            what: format!("{unfinished}; `scrapctl target ls` shows the work that continues"),
-            operations: Vec::new(),
-        }),
+        true => Err(CommandFailure::timeout(format!(
+            "{unfinished}; `scrapctl target ls` shows the work that continues"
+        ))),
         false => Ok(()),
     }
 }

@@ -147,17 +147,16 @@ pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<()> {
         () = operation::wait_for_interrupt() => {
             Err(CommandFailure::Interrupted { operations: Vec::new() })
         }
-        () = operation::wait_for_deadline(ctx.client.deadline()) => Err(CommandFailure::Timeout {
-            what: String::new(),
-            operations: Vec::new(),
-        }),
+        () = operation::wait_for_deadline(ctx.client.deadline()) => {
+            Err(CommandFailure::expired(Vec::new()))
+        }
     };
     let over = operation::has_passed(ctx.client.deadline());
     let too_late = || {
         let ms = ctx.settings.timeout.unwrap_or_default().as_millis();
         let limit = Span::from_ms(u64::try_from(ms).unwrap_or(u64::MAX));
         let what = format!("{} {} after {limit}: {last}", args.target, wanted.unmet_text());
-        Err(CommandFailure::Timeout { what, operations: Vec::new() })
+        Err(CommandFailure::timeout(what))
     };
     match result {
         Err(CommandFailure::Timeout { .. }) => too_late(),
@@ -174,8 +173,8 @@ async fn check_condition(ctx: &Ctx, wanted: &WaitTarget) -> Result<Option<String
             let call = ApiCall::get(&["grains", name.as_str()]).with_total_limit(RETRY_FOR);
             match ctx.client.send_for_json::<GrainView>(&call).await {
                 Ok(grain) => Ok(grain_lacks(&grain, condition)),
-                Err(CommandFailure::Problem { problem, .. })
-                    if problem.code == Code::NotFound && *condition == GrainCondition::Gone =>
+                Err(failure)
+                    if failure.has_code(Code::NotFound) && *condition == GrainCondition::Gone =>
                 {
                     Ok(None)
                 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::{Ctx, operation};
 use crate::cli::{ScrapctlCommand, shows_state};
 use crate::failure::{CommandFailure, Result};
-use crate::render::failure;
 
 /// Pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -35,8 +34,7 @@ pub(crate) async fn watch(
                 Err(lost @ CommandFailure::Unreachable { .. })
                     if !operation::has_passed(ctx.client.deadline()) =>
                 {
-                    let (verbose, theme) = (ctx.settings.verbose, ctx.print.err_theme());
-                    ctx.print.err(&failure::text(&lost, verbose, &ctx.clock(), theme));
+                    ctx.print_failure(&lost);
                 }
                 // The command has printed what it found, or the deadline has aborted it.
                 Ok(()) | Err(CommandFailure::Status(_) | CommandFailure::Unreachable { .. }) => (),

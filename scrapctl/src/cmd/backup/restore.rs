@@ -179,9 +179,7 @@ async fn entries_of(ctx: &Ctx, id: &str, path: &str) -> Result<Vec<Entry>> {
     while let Some(path) = next.take().filter(|_| entries.len() < LINKS_MAX) {
         let target = match link_target(ctx, id, &path).await {
             // The last link leads nowhere.
-            Err(CommandFailure::Problem { problem, .. })
-                if problem.code == Code::NotFound && !entries.is_empty() =>
-            {
+            Err(failure) if failure.has_code(Code::NotFound) && !entries.is_empty() => {
                 break;
             }
             target => target?,
@@ -211,9 +209,7 @@ async fn link_target(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>> 
 /// Like [`link_target`], for a path that the list of a large folder lacks. The node may read all of it for this.
 async fn read_link(ctx: &Ctx, id: &str, path: &str) -> Result<Option<String>> {
     let answer = match ctx.client.open(&read_call(id, "download", path).query("link", true)).await {
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::BadRequest => {
-            return Ok(None);
-        }
+        Err(failure) if failure.has_code(Code::BadRequest) => return Ok(None),
         answer => answer?,
     };
     let target = |archive: &[u8]| {
@@ -242,7 +238,7 @@ async fn require_folder(ctx: &Ctx, grain: &Name, folder: &str) -> Result<()> {
         .header("accept", "application/octet-stream, application/x-tar")
         .query("path", folder);
     match ctx.client.open(&call).await {
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => {
+        Err(failure) if failure.has_code(Code::NotFound) => {
             let folder = clean(folder);
             Err(CommandFailure::local_with_hint(
                 format!("grain {grain} has no folder `{folder}`"),

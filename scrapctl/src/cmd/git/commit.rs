@@ -304,7 +304,7 @@ fn removed<'a>(
 async fn present_grain(ctx: &Ctx, manifest: &Manifest) -> Result<Option<GrainView>> {
     let name = &manifest.metadata.name;
     match ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await {
-        Err(CommandFailure::Problem { problem, .. }) if problem.code == Code::NotFound => (),
+        Err(failure) if failure.has_code(Code::NotFound) => (),
         result => return result.map(Some),
     }
     let list = if manifest.kind.name() == "Volume" { "volumes" } else { "grains" };

@@ -63,10 +63,7 @@ pub(crate) async fn watch(
         ended
     };
     let left = || open.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let timeout = || CommandFailure::Timeout {
-        what: "the time limit of --timeout has expired".to_owned(),
-        operations: left(),
-    };
+    let timeout = || CommandFailure::expired(left());
     let result = tokio::select! {
         // If the last request is aborted at the deadline, report a timeout, not an unreachable cluster.
         ended = all => match ended {
