@@ -154,7 +154,7 @@ impl Export<'_> {
                 self.ctx.print.note(&format!("copying the image of {name}"));
                 let response =
                     self.ctx.client.open(&self.download("image").query("service", name)).await?;
-                files::save_file(self.ctx, response, own).await?;
+                files::save_file(response, &own).await?;
             }
             let config =
                 configuration(path).map_err(|error| CommandFailure::unreadable(&*path, error))?;

@@ -156,8 +156,8 @@ pub(super) async fn save_download(
         ));
     }
     let copied = match (is_stdout, is_archive) {
-        (true, _) => copy_to(ctx, answer, PulledFile::Stdout).await,
-        (false, false) => copy_to(ctx, answer, PulledFile::create(target.clone(), mode)?).await,
+        (true, _) => copy(answer, |bytes| ctx.print.out_bytes(bytes)).await,
+        (false, false) => copy_to_file(answer, &target, mode).await,
         (false, true) => unpack::unpack(ctx, answer, &target, is_folder, Destination::Client).await,
     };
     copied.map_err(|it| it.about(&format!("{grain}:{path}")))?;
@@ -171,8 +171,8 @@ pub(super) async fn save_download(
 }
 
 /// Writes a download to a new file.
-pub(super) async fn save_file(ctx: &Ctx, answer: reqwest::Response, target: PathBuf) -> Result<()> {
-    copy_to(ctx, answer, PulledFile::create(target, None)?).await.map_err(|it| it.about("a file"))
+pub(super) async fn save_file(answer: reqwest::Response, target: &Path) -> Result<()> {
+    copy_to_file(answer, target, None).await.map_err(|it| it.about("a file"))
 }
 
 /// Unpacks a download into a new folder, with the setuid bits and the capabilities of its programs.
@@ -233,64 +233,43 @@ impl From<CommandFailure> for PullError {
     }
 }
 
-async fn copy_to(
-    ctx: &Ctx,
+async fn copy(
     mut answer: reqwest::Response,
-    mut target: PulledFile,
+    mut write: impl FnMut(&[u8]) -> Result<()>,
 ) -> Result<(), PullError> {
     let cut = |error| PullError::Cut(crate::client::retry::describe(&error));
     while let Some(bytes) = answer.chunk().await.map_err(cut)? {
-        target.write(ctx, &bytes)?;
+        write(&bytes)?;
     }
-    target.finish().map_err(PullError::Here)
+    Ok(())
 }
 
-/// The destination of a pulled file. The file appears only when it is complete.
-enum PulledFile {
-    Stdout,
-    File { temporary: PathBuf, target: PathBuf, file: std::fs::File, mode: Option<u32> },
+/// Writes a file that appears only when it is complete, with these permission bits. Until then, and if they are
+/// unknown, only its owner can read it, because it can contain a private key.
+async fn copy_to_file(
+    answer: reqwest::Response,
+    target: &Path,
+    mode: Option<u32>,
+) -> Result<(), PullError> {
+    let failed = |source| CommandFailure::unwritable(target, source);
+    let path = temporary_path(target);
+    let opened = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
+    let mut file = opened.map_err(failed)?;
+    let partial = PartialFile(path);
+    copy(answer, |bytes| file.write_all(bytes).map_err(failed)).await?;
+    if let Some(mode) = mode {
+        // Ignored: some file systems have no permission bits, such as those of memory cards.
+        drop(file.set_permissions(Permissions::from_mode(mode)));
+    }
+    Ok(std::fs::rename(&partial.0, target).map_err(failed)?)
 }
 
-impl PulledFile {
-    /// Creates a file that gets these permission bits when it is complete. Until then, and if they are unknown, only
-    /// its owner can read it, because it can contain a private key.
-    fn create(target: PathBuf, mode: Option<u32>) -> Result<Self> {
-        let temporary = temporary_path(&target);
-        let mut options = std::fs::OpenOptions::new();
-        let opened = options.write(true).create_new(true).mode(0o600).open(&temporary);
-        let file = opened.map_err(|source| write_error(&target, source))?;
-        Ok(Self::File { temporary, target, file, mode })
-    }
+/// An incomplete file, which is removed when this is dropped. After the rename, no file has this name any more.
+struct PartialFile(PathBuf);
 
-    fn write(&mut self, ctx: &Ctx, bytes: &[u8]) -> Result<()> {
-        match self {
-            Self::Stdout => ctx.print.out_bytes(bytes),
-            Self::File { target, file, .. } => {
-                file.write_all(bytes).map_err(|source| write_error(target, source))
-            }
-        }
-    }
-
-    fn finish(mut self) -> Result<()> {
-        match &mut self {
-            Self::Stdout => Ok(()),
-            Self::File { temporary, target, file, mode } => {
-                if let Some(mode) = mode {
-                    // Ignored: some file systems have no permission bits, such as those of memory cards.
-                    drop(file.set_permissions(Permissions::from_mode(*mode)));
-                }
-                std::fs::rename(&*temporary, &*target).map_err(|source| write_error(target, source))
-            }
-        }
-    }
-}
-
-/// Removes an incomplete file. After the rename, no file has this name any more.
-impl Drop for PulledFile {
+impl Drop for PartialFile {
     fn drop(&mut self) {
-        if let Self::File { temporary, .. } = self {
-            drop(std::fs::remove_file(temporary));
-        }
+        drop(std::fs::remove_file(&self.0));
     }
 }
 
@@ -299,10 +278,6 @@ fn temporary_path(target: &Path) -> PathBuf {
     let mut temporary = target.to_owned().into_os_string();
     temporary.push(format!(".{}.part", uuid::Uuid::now_v7().simple()));
     PathBuf::from(temporary)
-}
-
-fn write_error(path: &Path, source: std::io::Error) -> CommandFailure {
-    CommandFailure::unwritable(path, source)
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use scrap_archive::{Destination, unpack_over};
 use tokio::sync::mpsc;
 
-use super::{Ctx, PullError, temporary_path, write_error};
+use super::{Ctx, PullError, temporary_path};
+use crate::failure::CommandFailure;
 
 /// Maximum number of pieces in the queue between the connection and the disk.
 const QUEUE: usize = 16;
@@ -30,21 +31,22 @@ pub(super) async fn unpack(
     is_folder: bool,
     destination: Destination,
 ) -> Result<(), PullError> {
+    let failed = |source| CommandFailure::unwritable(target, source);
     let partial = PartialFolder(temporary_path(target));
     let copy = partial.0.join("copy");
     let created = std::fs::DirBuilder::new().mode(0o700).create(&partial.0);
     let created = created.and_then(|()| std::fs::create_dir(&copy));
-    created.map_err(|source| write_error(target, source))?;
+    created.map_err(failed)?;
     let folder = copy.clone();
     let (pieces, queue) = mpsc::channel(QUEUE);
     let unpacking = tokio::task::spawn_blocking(move || unpack_pieces(queue, &folder, destination));
     let received = send_pieces(&mut answer, pieces).await;
     let unpacked = unpacking.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     received?;
-    let (complete, warning) = unpacked.map_err(|source| write_error(target, source))?;
+    let (complete, warning) = unpacked.map_err(failed)?;
     let moved =
         if is_folder { move_folder(&complete, target) } else { move_file(&complete, target) };
-    moved.map_err(|source| write_error(target, source))?;
+    moved.map_err(failed)?;
     if let Some(warning) = warning {
         ctx.print.err(&format!("warning: {warning}"));
     }
