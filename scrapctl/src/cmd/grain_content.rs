@@ -81,11 +81,14 @@ pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<()> {
 }
 
 /// Adds the most similar name as a hint if there is no snapshot with this name.
-async fn snapshot_hint(ctx: &Ctx, result: Result<()>, grain: &Name, wanted: &str) -> Result<()> {
-    let Err(CommandFailure::Problem { mut problem, server, repeated }) = result else {
-        return result;
-    };
-    if problem.code == Code::NotFound
+async fn snapshot_hint(
+    ctx: &Ctx,
+    mut result: Result<()>,
+    grain: &Name,
+    wanted: &str,
+) -> Result<()> {
+    if let Err(CommandFailure::Problem { problem, .. }) = &mut result
+        && problem.code == Code::NotFound
         && wanted.parse::<Guid>().is_err()
         && let Ok(view) =
             ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await
@@ -107,5 +110,5 @@ async fn snapshot_hint(ctx: &Ctx, result: Result<()>, grain: &Name, wanted: &str
             }
         });
     }
-    Err(CommandFailure::Problem { problem, server, repeated })
+    result
 }

@@ -75,17 +75,12 @@ impl Ctx {
     /// If an object does not exist, adds the most similar existing name to the error as a hint.
     pub(crate) async fn with_name_hint<T>(
         &self,
-        result: Result<T>,
+        mut result: Result<T>,
         names: &[(Noun, &Name)],
     ) -> Result<T> {
-        let failure = match result {
-            Ok(value) => return Ok(value),
-            Err(failure) => failure,
-        };
-        let CommandFailure::Problem { mut problem, server, repeated } = failure else {
-            return Err(failure);
-        };
-        if problem.code == Code::NotFound {
+        if let Err(CommandFailure::Problem { problem, .. }) = &mut result
+            && problem.code == Code::NotFound
+        {
             for (noun, name) in names {
                 if let Some(hint) = self.suggest(*noun, name).await {
                     problem.hint = Some(hint);
@@ -93,7 +88,7 @@ impl Ctx {
                 }
             }
         }
-        Err(CommandFailure::Problem { problem, server, repeated })
+        result
     }
 
     async fn suggest(&self, noun: Noun, wanted: &Name) -> Option<String> {

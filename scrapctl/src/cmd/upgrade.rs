@@ -35,11 +35,10 @@ pub(super) async fn add_versions(ctx: &Ctx, view: &mut QuorumView) {
 }
 
 /// If a node has rejected a request that its version does not support, names the nodes that need an upgrade.
-pub(super) async fn name_outdated_nodes(ctx: &Ctx, failure: CommandFailure) -> CommandFailure {
-    let CommandFailure::Problem { mut problem, server, repeated } = failure else {
-        return failure;
-    };
-    if is_unsupported(&problem) {
+pub(super) async fn name_outdated_nodes(ctx: &Ctx, mut failure: CommandFailure) -> CommandFailure {
+    if let CommandFailure::Problem { problem, .. } = &mut failure
+        && is_unsupported(problem)
+    {
         let own = env!("CARGO_PKG_VERSION");
         let versions = versions(ctx).await;
         let outdated = versions.iter().filter(|(_, version)| is_older(version, own));
@@ -53,7 +52,7 @@ pub(super) async fn name_outdated_nodes(ctx: &Ctx, failure: CommandFailure) -> C
             problem.hint = Some(format!("this needs scrapd {own} or newer: upgrade it on {nodes}"));
         }
     }
-    CommandFailure::Problem { problem, server, repeated }
+    failure
 }
 
 /// Returns whether a node does not know an endpoint, a method or a key that this program uses.
