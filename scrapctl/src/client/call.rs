@@ -10,6 +10,8 @@ use super::upload::BodySource;
 
 /// Time limit for a node to answer a request that does not wait for anything.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// Time limit for a copy of files, an image or a template, unless `--timeout` is shorter.
+const COPY_LIMIT: Duration = Duration::from_secs(6 * 3600);
 
 /// Whether a request may be sent again although it may have been executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,18 +72,14 @@ impl ApiCall {
         Self::new(reqwest::Method::POST, segments).header(HEADER_IDEMPOTENCY_KEY, key)
     }
 
-    /// Creates a request that replaces an object if it still has this `ETag`.
-    pub(crate) fn put(segments: &[&str], etag: &str) -> Self {
-        Self::new(reqwest::Method::PUT, segments).header("if-match", etag)
+    /// Creates a request that creates or replaces an object.
+    pub(crate) fn put(segments: &[&str]) -> Self {
+        Self::new(reqwest::Method::PUT, segments)
     }
 
     /// Creates a request that deletes an object, optionally only if it still has this `ETag`.
     pub(crate) fn delete(segments: &[&str], etag: Option<&str>) -> Self {
-        let call = Self::new(reqwest::Method::DELETE, segments);
-        match etag {
-            Some(etag) => call.header("if-match", etag),
-            None => call,
-        }
+        Self::new(reqwest::Method::DELETE, segments).header_if("if-match", etag)
     }
 
     /// Returns whether the request changes anything.
@@ -103,11 +101,24 @@ impl ApiCall {
         }
     }
 
+    /// Adds the query parameter `key=true` if the flag is set.
+    pub(crate) fn flag(self, key: &str, is_set: bool) -> Self {
+        self.query_if(key, is_set.then_some(true))
+    }
+
     /// Sets a header and replaces an existing one with the same name.
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.retain(|(other, _)| *other != name);
         self.headers.push((name, value.into()));
         self
+    }
+
+    /// Sets a header if there is a value.
+    pub(crate) fn header_if(self, name: &'static str, value: Option<impl ToString>) -> Self {
+        match value {
+            Some(value) => self.header(name, value.to_string()),
+            None => self,
+        }
     }
 
     /// Sets a JSON body.
@@ -150,6 +161,16 @@ impl ApiCall {
     pub(crate) fn with_total_limit(mut self, retry_for: Duration) -> Self {
         self.retry_for = retry_for;
         self
+    }
+
+    /// Sets both time limits, so that one node can use all of the time.
+    pub(crate) fn with_limit(self, limit: Duration) -> Self {
+        self.with_node_limit(limit).with_total_limit(limit)
+    }
+
+    /// Marks the request as a copy that is sent once at most, and can take hours.
+    pub(crate) fn long_copy(self) -> Self {
+        self.with_total_limit(COPY_LIMIT).send_at_most_once()
     }
 
     /// Marks the request to be sent once at most. A slow response is awaited until the overall limit: no other node can

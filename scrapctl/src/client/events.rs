@@ -87,14 +87,12 @@ impl<'a> Follow<'a> {
     }
 
     async fn connect(&mut self) -> Result<Option<FollowedItem>> {
-        let mut call = ApiCall::get(&["events"])
+        let call = ApiCall::get(&["events"])
             .header("accept", "text/event-stream")
             .query_if("topic", self.filter.topic.as_ref())
             .query_if("grain", self.filter.grain.as_ref())
+            .header_if("last-event-id", self.since)
             .with_total_limit(RETRY_FOR);
-        if let Some(since) = self.since {
-            call = call.header("last-event-id", since.to_string());
-        }
         match self.client.open(&call).await {
             Ok(response) => {
                 self.stream = Some((response, Parser::default()));

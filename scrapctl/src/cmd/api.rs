@@ -17,9 +17,7 @@ pub(crate) async fn api(ctx: &Ctx, args: ApiArgs) -> Result<()> {
         let content_type = if is_json { "application/json" } else { "application/yaml" };
         call = call.bytes(content_type, bytes);
     }
-    if let Some(etag) = &args.if_match {
-        call = call.header("if-match", etag);
-    }
+    call = call.header_if("if-match", args.if_match);
     let mut response = ctx.client.open(&call.header("accept", "*/*")).await?;
     let mut last_byte = None;
     loop {

@@ -33,7 +33,7 @@ pub(super) async fn store_secret(
     let is_used =
         |grain: Manifest| app_of(&grain).is_some_and(|app| app.secret.as_ref() == Some(name));
     if !is_stored || !present_grain(ctx, &manifest.metadata.name).await?.is_some_and(is_used) {
-        let call = ApiCall::new(reqwest::Method::PUT, &["secrets", name.as_str()]);
+        let call = ApiCall::put(&["secrets", name.as_str()]);
         let json = serde_json::to_vec(values).unwrap_or_default();
         ctx.client.send(&call.bytes("application/octet-stream", json)).await?;
     }

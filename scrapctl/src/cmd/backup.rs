@@ -217,7 +217,7 @@ async fn key(ctx: &Ctx, args: &BackupKeyArgs) -> Result<()> {
     let line = std::io::stdin().lines().next().transpose();
     let line = line.map_err(|source| CommandFailure::unreadable("stdin", source))?;
     let body = RecoveryKeyBody { key: line.unwrap_or_default() };
-    ctx.client.send(&ApiCall::new(reqwest::Method::PUT, &["recovery-key"]).json(&body)).await?;
+    ctx.client.send(&ApiCall::put(&["recovery-key"]).json(&body)).await?;
     // A cluster that has lost its key cannot return it.
     if let Ok(before) = present {
         ctx.print.out(&format!("{}\n", before.key))?;

@@ -118,7 +118,7 @@ pub(super) async fn remove(ctx: &Ctx, grain: &Name, path: &str) -> Result<()> {
 
 fn tree_call(method: reqwest::Method, grain: &Name, path: &str) -> ApiCall {
     let call = ApiCall::new(method, &["grains", grain.as_str(), "tree"]).query("path", path);
-    call.with_total_limit(LIMIT).with_node_limit(LIMIT)
+    call.with_limit(LIMIT)
 }
 
 /// Writes the index of a path in a grain to a temporary file. It is empty if the path does not exist.

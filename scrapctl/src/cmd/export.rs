@@ -100,7 +100,7 @@ impl Export<'_> {
     fn download(&self, endpoint: &str) -> ApiCall {
         let call = ApiCall::get(&["grains", self.name(), endpoint]);
         let call = call.header("accept", files::accepted_types("-".as_ref()));
-        call.with_node_limit(snapshots::SLOW).with_total_limit(snapshots::SLOW)
+        call.with_limit(snapshots::SLOW)
     }
 
     /// Returns a path in the project, and creates the directories above it.

@@ -5,7 +5,6 @@ use std::io::Write as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use scrap_archive::Destination;
 use scrap_schema::api::{GrainView, PACKED_FILE, file_mode, file_type};
@@ -21,14 +20,6 @@ use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 mod unpack;
-
-/// Time limit for a copy into a grain, unless `--timeout` is shorter.
-const PUSH_LIMIT: Duration = Duration::from_secs(6 * 3600);
-
-/// Gives a request that copies files into a grain the time that it needs.
-pub(super) fn long(call: ApiCall) -> ApiCall {
-    call.send_at_most_once().with_total_limit(PUSH_LIMIT).with_node_limit(PUSH_LIMIT)
-}
 
 /// Adds the content of a local file or folder to an upload.
 fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall> {
@@ -46,7 +37,7 @@ fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall> {
         ));
     }
     let call = call.query_if("basename", name_of(from).filter(|_| file.is_some() && !args.unpack));
-    let call = call.query_if("unpack", (is_folder || args.unpack).then_some(true));
+    let call = call.flag("unpack", is_folder || args.unpack);
     let content = match (&file, is_folder) {
         (None, _) => upload::stdin_once(),
         (Some(_), false) => upload::file(Vec::new(), from.clone(), Arc::default()),
@@ -65,7 +56,7 @@ fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall> {
 /// Copies a local file or folder into a grain.
 pub(crate) async fn push(ctx: &Ctx, args: PushArgs) -> Result<()> {
     let (GrainFile { grain, path }, from) = (&args.to, &args.file);
-    let call = long(ApiCall::post(&["grains", grain.as_str(), "upload"]).query("path", path));
+    let call = ApiCall::post(&["grains", grain.as_str(), "upload"]).query("path", path).long_copy();
     let call = with_content(call, &args)?;
     ctx.send_about(GRAIN, grain, &call).await?;
     let from = clean(&from.display().to_string());
@@ -92,7 +83,7 @@ pub(super) async fn source_call(ctx: &Ctx, source: &PullSource, endpoint: &str) 
         }
         PullSource::Orphan { .. } => ApiCall::get(&["orphans", owner, endpoint]),
     };
-    Ok(call.query("path", path).with_node_limit(snapshots::SLOW).with_total_limit(snapshots::SLOW))
+    Ok(call.query("path", path).with_limit(snapshots::SLOW))
 }
 
 /// Returns the name of the grain or the id of the orphan, and the path.

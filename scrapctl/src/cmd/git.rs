@@ -2,7 +2,6 @@
 //!
 //! **Invariant:** a run keeps no state on its machine, so any other machine can continue after it was killed.
 
-use reqwest::Method;
 use scrap_schema::api::{ApiInfo, ClusterView, GitReport};
 use scrap_schema::problem::Exit;
 
@@ -45,7 +44,7 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
         report = commit::apply(ctx, args, &checkout::Checkout::fetch(args).await?, report).await?;
         report.hashes.insert("options".to_owned(), options);
     }
-    ctx.client.send(&ApiCall::new(Method::PUT, ROUTE).json(&report)).await?;
+    ctx.client.send(&ApiCall::put(ROUTE).json(&report)).await?;
     if !is_due {
         note_if_verbose(&clean(&report.summary()));
         return Ok(());

@@ -26,8 +26,7 @@ const OWNER_LIMIT: Duration = Duration::from_secs(2);
 /// Lists grains.
 pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
     let call = ApiCall::get(&["grains"]).query_if("selector", args.selector.as_ref());
-    let call = if args.trashed { call.query("trashed", true) } else { call };
-    let grains: Vec<GrainView> = ctx.read(call).await?;
+    let grains: Vec<GrainView> = ctx.read(call.flag("trashed", args.trashed)).await?;
     let nothing = match (args.trashed, &args.selector) {
         (true, _) => "the trash is empty",
         (false, Some(_)) => "no grain matches the selector",
@@ -53,9 +52,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<()> {
         && matches!(ctx.settings.output, Output::Table | Output::Wide)
     {
         // Only the owner has this figure, and `info` also works without it.
-        let call = ApiCall::get(&["grains", grain.as_str(), "services"])
-            .with_total_limit(OWNER_LIMIT)
-            .with_node_limit(OWNER_LIMIT);
+        let call = ApiCall::get(&["grains", grain.as_str(), "services"]).with_limit(OWNER_LIMIT);
         let services = ctx.client.send_for_json::<ServicesView>(&call).await.ok();
         let layers = services.and_then(|it| it.writable_layers);
         ctx.print.out(&layers.map(crate::render::services::layers_warning).unwrap_or_default())?;
@@ -72,7 +69,7 @@ async fn power_service(ctx: &Ctx, verb: &str, grain: &Name, service: &str) -> Re
     let limit = SERVICE_LIMIT + Duration::from_millis(stop_timeout.map_or(0, |it| it.ms()));
     let call = ApiCall::post(&["grains", grain.as_str(), "services", verb]);
     let call = call.query("service", service).send_at_most_once();
-    ctx.send_about(GRAIN, grain, &call.with_total_limit(limit).with_node_limit(limit)).await?;
+    ctx.send_about(GRAIN, grain, &call.with_limit(limit)).await?;
     let ending = if verb == "stop" { "ped" } else { "ed" };
     ctx.print.note(&format!("service {service} of {grain} is {verb}{ending}"));
     Ok(())
@@ -124,13 +121,9 @@ pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun, grain: &Name) -> Re
         let wait = Duration::from_millis(view.spec.stop_timeout().ms()) + Duration::from_secs(30);
         call = call.query("purge", true).with_node_wait(wait);
         call = call.with_total_limit(wait + REQUEST_LIMIT);
-        if !view.status.orphans.is_empty() {
-            call = call.query("discardOrphans", true);
-        }
+        call = call.flag("discardOrphans", !view.status.orphans.is_empty());
     }
-    if args.leave_child_datasets {
-        call = call.query("leaveChildDatasets", true);
-    }
+    call = call.flag("leaveChildDatasets", args.leave_child_datasets);
     if args.dry_run {
         let plan: DryRun = ctx.client.send_for_json(&call.query("dryRun", true)).await?;
         return show_plan(ctx, &plan);

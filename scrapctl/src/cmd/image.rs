@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use scrap_schema::api::{DryRun, GrainView, ImageView, PrunedView, PullBody, PullEvent};
@@ -24,8 +23,6 @@ use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::clean;
 use crate::settings::ProgressDisplay;
 
-/// Time limit for an upload, unless `--timeout` is shorter.
-const IMPORT_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const COLUMNS: &[Column] = &[
     Column::new("IMAGE", "name"),
     Column::new("GRAIN", "grain"),
@@ -188,10 +185,7 @@ pub(super) async fn upload(
 ) -> Result<ImageView> {
     ctx.print.note(&format!("uploading {}", clean(name)));
     let call = ApiCall::post(&["images"]).query("architectures", architectures.join(","));
-    let call = call.streamed(source).send_at_most_once();
-    ctx.client
-        .send_for_json(&call.with_total_limit(IMPORT_LIMIT).with_node_limit(IMPORT_LIMIT))
-        .await
+    ctx.client.send_for_json(&call.streamed(source).long_copy()).await
 }
 
 /// Lets a node pull an image, and shows the progress of each layer.

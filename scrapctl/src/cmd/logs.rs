@@ -131,10 +131,7 @@ async fn print_part(
     if part.follow {
         call = call.query("follow", true).with_total_limit(RETRY_FOR);
     }
-    if part.timestamps {
-        call = call.query("timestamps", true);
-    }
-    let opened = ctx.client.open(&call).await;
+    let opened = ctx.client.open(&call.flag("timestamps", part.timestamps)).await;
     let response = match ctx.with_name_hint(opened, &[(GRAIN, name)]).await {
         Ok(response) => response,
         Err(failure) if part.follow && failure.has_code(Code::NotRunning) => {
@@ -161,13 +158,10 @@ pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<()> {
         Some(name) => name.clone(),
         None => ctx.client.send_for_json::<ApiInfo>(&ApiCall::get(&[])).await?.node,
     };
-    let mut call = ApiCall::get(&["nodes", name.as_str(), "logs"])
+    let call = ApiCall::get(&["nodes", name.as_str(), "logs"])
         .header("accept", "text/plain")
         .query_if("tail", args.tail);
-    if args.follow {
-        call = call.query("follow", true);
-    }
-    let opened = ctx.client.open(&call).await;
+    let opened = ctx.client.open(&call.flag("follow", args.follow)).await;
     let response = ctx.with_name_hint(opened, &[(NODE, &name)]).await?;
     let times = ctx.settings.environment.stdout_tty.then(|| LogTimes::new(ctx.clock()));
     match copy(ctx, response, times, None).await? {

@@ -205,8 +205,7 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
         app::store_secret(ctx, manifest, values).await?;
     }
     let call = ApiCall::post(&["apply"]).json(&manifests).query_if("prune", options.prune.as_ref());
-    let call =
-        call.query_if("checkIndex", options.check_index).query_if("dryRun", is_dry.then_some(true));
+    let call = call.query_if("checkIndex", options.check_index).flag("dryRun", is_dry);
     Ok(Request { call, notices, secrets, data })
 }
 

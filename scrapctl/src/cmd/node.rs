@@ -142,7 +142,7 @@ async fn rm(ctx: &Ctx, args: &NodeRmArgs) -> Result<()> {
     let response = ctx.send_about(NODE, node, &ApiCall::get(&path)).await?;
     let view: NodeView = response.json()?;
     let call = ApiCall::delete(&path, response.etag.as_deref());
-    let call = if args.leave_orphans { call.query("leaveOrphans", true) } else { call };
+    let call = call.flag("leaveOrphans", args.leave_orphans);
     // The user is not asked to confirm a removal that the cluster would refuse.
     if args.dry_run || (!args.yes && ctx.settings.environment.stdin_tty) {
         let plan: DryRun = ctx.client.send_for_json(&call.clone().query("dryRun", true)).await?;

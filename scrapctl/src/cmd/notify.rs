@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use reqwest::{Method, Url};
+use reqwest::Url;
 use scrap_schema::api::{ClusterView, MetadataView};
 use scrap_schema::id::Name;
 use scrap_schema::kind::{
@@ -84,8 +84,8 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
         ));
     }
     let value = [vec![url], header].concat().join("\n").into_bytes();
-    let secret = ApiCall::new(Method::PUT, &["secrets", spec.secret.as_str()])
-        .bytes("application/octet-stream", value);
+    let secret =
+        ApiCall::put(&["secrets", spec.secret.as_str()]).bytes("application/octet-stream", value);
     let metadata = Metadata {
         name: name.clone(),
         labels: Default::default(),
@@ -93,7 +93,7 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
     };
     let manifest = Manifest { metadata, kind: Notifiers::wrap(spec), line: 1 };
     // First the notifier, so that a client that may only set secrets changes nothing.
-    let put = ApiCall::new(Method::PUT, &["notifiers", name.as_str()]).query("force", true);
+    let put = ApiCall::put(&["notifiers", name.as_str()]).query("force", true);
     let view: NotifierView = ctx.client.send_for_json(&put.json(&manifest)).await?;
     ctx.client.send(&secret).await?;
     ctx.print.note(&format!("notifier {name} is set"));

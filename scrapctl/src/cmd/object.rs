@@ -82,7 +82,8 @@ async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<()> {
                 if noun == Grains::NOUN {
                     manifest::note_change(ctx, &after).await;
                 }
-                ctx.client.send(&ApiCall::put(&path, &etag).json(&after)).await.map(|_| true)
+                let call = ApiCall::put(&path).header("if-match", &etag).json(&after);
+                ctx.client.send(&call).await.map(|_| true)
             }
             .await
         }

@@ -8,7 +8,7 @@ use scrap_schema::api::{
 };
 use scrap_schema::problem::Code;
 
-use super::{Ctx, files, grain, operation, show};
+use super::{Ctx, grain, operation, show};
 use crate::cli::{
     ListArgs, OrphanCommand, OrphanCopyArgs, OrphanDecisionArgs, OrphanForkArgs, WaitArgs,
 };
@@ -131,7 +131,7 @@ async fn copy(ctx: &Ctx, args: OrphanCopyArgs) -> Result<()> {
     let OrphanCopyArgs { orphan, path, exclude, all, dry_run } = args;
     let grain = name(&get_orphan(ctx, &orphan.id).await?);
     let body = OrphanCopyBody { path, exclude, all, dry_run };
-    let call = files::long(ApiCall::post(&["orphans", &orphan.id, "copy"]).json(&body));
+    let call = ApiCall::post(&["orphans", &orphan.id, "copy"]).json(&body).long_copy();
     let result: MissingFiles = ctx.client.send_for_json(&call).await?;
     show::text(ctx, &result, |theme| orphans::copied(&result, theme))?;
     ctx.print.note(&orphans::copy_summary(&result, &grain, dry_run));

@@ -49,7 +49,7 @@ async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<()> {
         }
     };
     let is_empty = value.is_empty();
-    let call = ApiCall::new(reqwest::Method::PUT, &["secrets", args.name.as_str()]);
+    let call = ApiCall::put(&["secrets", args.name.as_str()]);
     let call = call.bytes("application/octet-stream", value);
     let view: SecretView = match ctx.client.send_for_json(&call).await {
         Err(failure) if is_empty && failure.has_code(Code::BadRequest) => {

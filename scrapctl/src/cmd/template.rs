@@ -19,8 +19,6 @@ use crate::failure::{CommandFailure, Result};
 use crate::render::templates;
 use crate::settings::ProgressDisplay;
 
-/// Time limit for an import, unless `--timeout` is shorter.
-const IMPORT_LIMIT: Duration = Duration::from_secs(6 * 3600);
 /// Interval between progress messages if there is no live progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -81,9 +79,7 @@ pub(super) async fn upload(ctx: &Ctx, args: TemplateImportArgs) -> Result<Templa
         .query("name", &args.name)
         .query_if("description", args.description.as_ref())
         .query_if("arch", args.arch.as_ref())
-        .send_at_most_once()
-        .with_total_limit(IMPORT_LIMIT)
-        .with_node_limit(IMPORT_LIMIT);
+        .long_copy();
     let (call, total) = match about.is_dir() {
         true => {
             let packed = upload::folder(from.to_owned(), upload::Packed::System, sent.clone());

@@ -29,9 +29,7 @@ pub(crate) async fn all(ctx: &Ctx, adjust: impl Fn(ApiCall) -> ApiCall) -> Resul
 /// Returns the removed grains with this name, the last one first. Returns none if no node answers. `stale`: a node may
 /// answer although it is behind.
 pub(crate) async fn removed_grains(ctx: &Ctx, name: &Name, stale: bool) -> Vec<GrainView> {
-    let adjust = |call: ApiCall| {
-        if stale { call.query("stale", true) } else { call }.with_total_limit(WITHIN)
-    };
+    let adjust = |call: ApiCall| call.flag("stale", stale).with_total_limit(WITHIN);
     let mut removed = all(ctx, adjust).await.unwrap_or_default();
     removed.retain(|grain| grain.metadata.name == *name);
     removed.sort_by_key(|grain| Reverse(grain.status.trashed_until));

@@ -215,8 +215,7 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
     };
     let mut all = Vec::new();
     for grain in grains.iter().filter(|it| it.spec.app.is_some()).map(|it| &it.metadata.name) {
-        let call = ApiCall::get(&["grains", grain.as_str(), "updates"]);
-        let call = call.with_node_limit(SLOW).with_total_limit(SLOW);
+        let call = ApiCall::get(&["grains", grain.as_str(), "updates"]).with_limit(SLOW);
         let services: Vec<NewerImagesView> = ctx.client.send_for_json(&call).await?;
         all.extend(services.into_iter().map(|newer| Offer { grain, newer }));
     }

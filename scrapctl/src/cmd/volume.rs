@@ -34,8 +34,7 @@ pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<()> {
 
 async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
     let call = ApiCall::get(&["volumes"]).query_if("selector", args.selector.as_ref());
-    let all: Vec<VolumeView> =
-        ctx.read(call.query_if("trashed", args.trashed.then_some(true))).await?;
+    let all: Vec<VolumeView> = ctx.read(call.flag("trashed", args.trashed)).await?;
     let nothing = match (args.trashed, &args.selector) {
         (true, _) => "no volume is in the trash",
         (false, Some(_)) => "no volume matches the selector",
@@ -129,8 +128,7 @@ async fn release(ctx: &Ctx, args: &VolumeReleaseArgs) -> Result<()> {
     if !args.yes {
         grain::confirm(ctx, &format!("The steps are: {}.", steps.join("; ")), name.as_str())?;
     }
-    let call =
-        call.send_at_most_once().with_total_limit(RELEASE_LIMIT).with_node_limit(RELEASE_LIMIT);
+    let call = call.send_at_most_once().with_limit(RELEASE_LIMIT);
     let done: DryRun = ctx.client.send_for_json(&call).await?;
     show::text(ctx, &done, |_| {
         format!("volume {name} is released: its dataset has its former name and mountpoint\n")
