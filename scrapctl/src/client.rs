@@ -18,6 +18,7 @@ use scrap_schema::api::{HEADER_AGE, NodeView};
 use scrap_schema::problem::Problem;
 use scrap_schema::unit::Span;
 use scrap_wire::ConnectionString;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -210,6 +211,20 @@ impl ApiClient {
     /// Sends a request and parses the response as JSON.
     pub(crate) async fn send_for_json<T: DeserializeOwned>(&self, call: &ApiCall) -> Result<T> {
         self.send(call).await?.json()
+    }
+
+    /// Reads the JSON at these path segments.
+    pub(crate) async fn get<T: DeserializeOwned>(&self, segments: &[&str]) -> Result<T> {
+        self.send_for_json(&ApiCall::get(segments)).await
+    }
+
+    /// Posts a JSON body and parses the response as JSON.
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &self,
+        segments: &[&str],
+        body: &impl Serialize,
+    ) -> Result<T> {
+        self.send_for_json(&ApiCall::post(segments).json(body)).await
     }
 
     /// Sends a request whose response is a stream, which the caller reads.

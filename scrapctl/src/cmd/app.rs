@@ -27,7 +27,7 @@ pub(super) async fn store_secret(
     values: &PrivateValues,
 ) -> Result<()> {
     let Some(name) = app_of(manifest).and_then(|app| app.secret.as_ref()) else { return Ok(()) };
-    let secrets: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["secrets"])).await?;
+    let secrets: Vec<Named> = ctx.client.get(&["secrets"]).await?;
     // A removed grain can have left the secret, with older files of its bound folders.
     let is_stored = secrets.into_iter().any(|it| String::from(it) == name.as_str());
     let is_used =
@@ -84,7 +84,7 @@ pub(super) fn parse_manifest(source: &str, document: &Value) -> Result<Manifest>
 
 /// Returns the manifest of the application with this name, if it exists.
 pub(super) async fn present_grain(ctx: &Ctx, name: &Name) -> Result<Option<Manifest>> {
-    match ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", name.as_str()])).await {
+    match ctx.client.get::<GrainView>(&["grains", name.as_str()]).await {
         Ok(view) if view.spec.app.is_some() => Ok(Some(Grains::manifest(&view))),
         Ok(_) => Err(CommandFailure::usage_with_hint(
             format!("grain {name} exists, and is no application"),
@@ -97,7 +97,7 @@ pub(super) async fn present_grain(ctx: &Ctx, name: &Name) -> Result<Option<Manif
 
 /// Returns whether a node of the cluster is older than version 0.1.7.
 pub(super) async fn has_older_nodes(ctx: &Ctx) -> Result<bool> {
-    let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+    let nodes: Vec<NodeView> = ctx.client.get(&["nodes"]).await?;
     let mut versions = nodes.iter().map(|node| DaemonVersion::parse(&node.status.facts.version));
     Ok(versions.any(|version| version < Some(DaemonVersion::V0_1_7)))
 }
@@ -108,7 +108,7 @@ pub(super) async fn only_network(
     except: Option<&str>,
     hint: &str,
 ) -> Result<Option<String>> {
-    let networks: Vec<Named> = ctx.client.send_for_json(&ApiCall::get(&["networks"])).await?;
+    let networks: Vec<Named> = ctx.client.get(&["networks"]).await?;
     let mut names: Vec<String> = networks.into_iter().map(String::from).collect();
     names.retain(|name| Some(name.as_str()) != except);
     if names.len() > 1 {
@@ -133,7 +133,7 @@ pub(super) async fn default_network(
 
 /// Returns the architectures of the nodes that run containers, the most frequent one first.
 pub(super) async fn architectures(ctx: &Ctx) -> Result<Vec<String>> {
-    let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+    let nodes: Vec<NodeView> = ctx.client.get(&["nodes"]).await?;
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for status in nodes.into_iter().map(|node| node.status) {
         if status.role == NodeRole::Data && status.facts.runtimes.contains(&RuntimeKind::Lxc) {

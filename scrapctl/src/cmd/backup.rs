@@ -66,7 +66,7 @@ async fn ls(ctx: &Ctx, args: &BackupLsArgs) -> Result<()> {
 /// Requests backups or restore tests, and waits until their targets have no more work.
 async fn request(ctx: &Ctx, args: BackupJobArgs, test: bool, keep: Option<Keep>) -> Result<()> {
     let body = BackupBody { grains: args.grains, target: args.target, test, keep };
-    let sent = ctx.client.send_for_json(&ApiCall::post(&["backups"]).json(&body)).await;
+    let sent = ctx.client.post(&["backups"], &body).await;
     let names: Vec<(Noun, &Name)> = body.grains.iter().map(|grain| (GRAIN, grain)).collect();
     let requested: Vec<BackupSeriesView> = ctx.with_name_hint(sent, &names).await?;
     if args.no_wait {
@@ -85,8 +85,7 @@ async fn request(ctx: &Ctx, args: BackupJobArgs, test: bool, keep: Option<Keep>)
         for name in &names {
             targets.push(target::until_idle(ctx, name, false).await?);
         }
-        let mut all: Vec<BackupSeriesView> =
-            ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
+        let mut all: Vec<BackupSeriesView> = ctx.client.get(&["backups"]).await?;
         all.retain(|series| is_requested(&series.status));
         // A backup waits while an operation works on its grain.
         match all.iter().find(|series| series.status.pending) {
@@ -118,7 +117,7 @@ async fn request(ctx: &Ctx, args: BackupJobArgs, test: bool, keep: Option<Keep>)
 }
 
 async fn is_idle(ctx: &Ctx, names: &BTreeSet<&Name>) -> Result<bool> {
-    let all: Vec<TargetView> = ctx.client.send_for_json(&ApiCall::get(&["targets"])).await?;
+    let all: Vec<TargetView> = ctx.client.get(&["targets"]).await?;
     Ok(!all.iter().any(|target| target.status.busy && names.contains(&target.metadata.name)))
 }
 
@@ -153,8 +152,7 @@ async fn keep(ctx: &Ctx, args: &BackupKeepArgs) -> Result<()> {
     let (id, time) = (backup.id, ctx.clock().format_time(backup.time));
     ctx.print.note(&format!("backup {id} of {time} is kept until {end}"));
     if !args.release {
-        let call = ApiCall::get(&["targets", target.as_str()]);
-        warn_if_append_only(ctx, &ctx.client.send_for_json(&call).await?, &backup);
+        warn_if_append_only(ctx, &ctx.client.get(&["targets", target.as_str()]).await?, &backup);
     }
     Ok(())
 }
@@ -204,8 +202,7 @@ async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<()> {
 }
 
 async fn key(ctx: &Ctx, args: &BackupKeyArgs) -> Result<()> {
-    let present =
-        ctx.client.send_for_json::<RecoveryKeyBody>(&ApiCall::get(&["recovery-key"])).await;
+    let present = ctx.client.get::<RecoveryKeyBody>(&["recovery-key"]).await;
     if !args.set {
         let mut body = present?;
         body.key.truncate(body.key.find('.').filter(|_| args.password).unwrap_or(body.key.len()));

@@ -15,7 +15,6 @@ use serde_json::json;
 
 use super::{Ctx, show};
 use crate::cli::{ComposeNewArgs, ListArgs};
-use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::{Theme, Tone, clean};
@@ -51,7 +50,7 @@ pub(super) async fn new(ctx: &Ctx, args: ComposeNewArgs) -> Result<()> {
         return Ok(());
     };
     let texts = source.entry(&entry.id).await.map_err(unreadable)?;
-    let grains: Vec<GrainView> = ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?;
+    let grains: Vec<GrainView> = ctx.client.get(&["grains"]).await?;
     let environment = std::env::vars_os()
         .filter_map(|(key, value)| key.into_string().ok().zip(value.into_string().ok()));
     let context = Context {

@@ -11,18 +11,16 @@ use crate::render::text::clean;
 /// should not run. Waits until the present operation on the grain has ended, because the grain restarts only then. This
 /// applies to starts as well: the present one has the previous manifest.
 pub(crate) async fn start_of(ctx: &Ctx, grain: &str) -> Result<Option<OperationView>> {
-    let call = ApiCall::get(&["grains", grain]);
-    let mut view: GrainView = ctx.client.send_for_json(&call).await?;
+    let mut view: GrainView = ctx.client.get(&["grains", grain]).await?;
     if !view.spec.running {
         return Ok(None);
     }
     if let Some(id) = view.status.operation {
-        let present = ApiCall::get(&["operations", &id.to_string()]);
-        let present: OperationView = ctx.client.send_for_json(&present).await?;
+        let present: OperationView = ctx.client.get(&["operations", &id.to_string()]).await?;
         let (name, kind) = (&view.metadata.name, clean(&present.kind));
         ctx.print.note(&format!("waiting until the present operation on {name} has ended: {kind}"));
         operation::watch(ctx, vec![present], Some(operation::START_LIMIT)).await?;
-        view = ctx.client.send_for_json(&call).await?;
+        view = ctx.client.get(&["grains", grain]).await?;
     }
     match view.status.state {
         // If the program has failed, this restarts it.

@@ -63,8 +63,7 @@ async fn arm(ctx: &Ctx, args: ArmArgs) -> Result<()> {
 }
 
 async fn change_timing(ctx: &Ctx, preset: Preset) -> Result<()> {
-    let call = ApiCall::post(&["cluster", "timing"]).json(&TimingBody { preset });
-    let view: ClusterView = ctx.client.send_for_json(&call).await?;
+    let view: ClusterView = ctx.client.post(&["cluster", "timing"], &TimingBody { preset }).await?;
     show::text(ctx, &view, |_| view.lease.iter().map(|it| lease_timeouts(it) + "\n").collect())
 }
 
@@ -91,6 +90,6 @@ async fn wait_for_owners(
             return Err(CommandFailure::local(format!("these grains {state}: {names}")));
         }
         tokio::time::sleep(PAUSE).await;
-        view = ctx.client.send_for_json(&ApiCall::get(&["cluster"])).await?;
+        view = ctx.client.get(&["cluster"]).await?;
     }
 }

@@ -103,7 +103,7 @@ async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
             let before = view.events.first().map(|first| first.index.saturating_sub(1));
             before.unwrap_or(view.index).max(view.oldest.saturating_sub(1))
         }
-        None => ctx.client.send_for_json::<ClusterView>(&ApiCall::get(&["cluster"])).await?.index,
+        None => ctx.client.get::<ClusterView>(&["cluster"]).await?.index,
     };
     operation::update_node_addresses(ctx).await;
     let filter = FollowFilter {

@@ -64,8 +64,7 @@ fn was_not_started(failure: &CommandFailure) -> bool {
 
 /// Returns whether the grain stays stopped until a user starts it.
 async fn is_stopped(ctx: &Ctx, grain: &Name) -> bool {
-    let call = ApiCall::get(&["grains", grain.as_str()]);
-    let read = ctx.client.send_for_json::<GrainView>(&call).await;
+    let read = ctx.client.get::<GrainView>(&["grains", grain.as_str()]).await;
     read.is_ok_and(|grain| matches!(grain.status.state, GrainState::Stopped | GrainState::Trashed))
 }
 

@@ -176,8 +176,7 @@ pub(super) async fn save_folder(ctx: &Ctx, answer: reqwest::Response, target: &P
 /// Removes a file or a folder of a grain.
 pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<()> {
     let GrainFile { grain, path } = &args.file;
-    let GrainView { spec, .. } =
-        ctx.json_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
+    let GrainView { spec, .. } = ctx.get_object(GRAIN, grain).await?;
     let mut mounts = spec.app.iter().flat_map(|it| it.services.values()).flat_map(|it| &it.mounts);
     if spec.running
         && mounts.any(|it| {

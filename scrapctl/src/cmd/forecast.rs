@@ -36,7 +36,7 @@ pub(crate) async fn forecast(ctx: &Ctx, args: &ForecastArgs) -> Result<()> {
 /// ones can need the room that it frees.
 pub(crate) async fn rebalance(ctx: &Ctx, args: &RebalanceArgs) -> Result<()> {
     refuse_stale(ctx)?;
-    let plan: RebalanceView = ctx.client.send_for_json(&ApiCall::get(&["rebalance"])).await?;
+    let plan: RebalanceView = ctx.client.get(&["rebalance"]).await?;
     if args.dry_run || ctx.is_for_people() {
         let text = forecast::moves_text(&plan, ctx.print.out_theme())?;
         show::one(ctx, &plan, |_| text, |theme| forecast::moves_grid(&plan, theme))?;
@@ -69,8 +69,7 @@ pub(crate) async fn rebalance(ctx: &Ctx, args: &RebalanceArgs) -> Result<()> {
 /// Migrates a grain, and adds the operation to `ended` when it is over.
 async fn make_move(ctx: &Ctx, step: &MoveView, ended: &mut Vec<OperationView>) -> Result<()> {
     let body = MigrateBody { to: Some(step.to.clone()), ..MigrateBody::default() };
-    let call = ApiCall::post(&["grains", step.grain.as_str(), "migrate"]).json(&body);
-    let begun = ctx.client.send_for_json(&call).await?;
+    let begun = ctx.client.post(&["grains", step.grain.as_str(), "migrate"], &body).await?;
     let finished = operation::watch(ctx, vec![begun], None).await?;
     ended.extend(finished.iter().cloned());
     operation::check_ended(ctx, finished.clone(), OperationState::Succeeded).await?;

@@ -32,8 +32,7 @@ pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<()> {
     let interrupted = operation::wait_for_interrupt();
     let grain = &args.grain.grain;
     // Report an unknown or stopped grain now, not at the first connection.
-    let found = ctx.client.send_for_json(&ApiCall::get(&["grains", grain.as_str()])).await;
-    let found: GrainView = ctx.with_name_hint(found, &[(GRAIN, grain)]).await?;
+    let found: GrainView = ctx.get_object(GRAIN, grain).await?;
     if let Some(text) = describe_unavailable(&found) {
         ctx.print.note(&text);
     }

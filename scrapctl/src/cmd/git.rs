@@ -23,8 +23,8 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
             ctx.print.note(text);
         }
     };
-    let node: ApiInfo = ctx.client.send_for_json(&ApiCall::get(&[])).await?;
-    let cluster: ClusterView = ctx.client.send_for_json(&ApiCall::get(&["cluster"])).await?;
+    let node: ApiInfo = ctx.client.get(&[]).await?;
+    let cluster: ClusterView = ctx.client.get(&["cluster"]).await?;
     if ctx.settings.pass.is_none() && cluster.leader != Some(node.node) {
         note_if_verbose("this node is not the leader, so it fetches nothing");
         return Ok(());
@@ -36,7 +36,7 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
             "upgrade the nodes that `scrapctl cluster` names",
         ));
     }
-    let mut report: GitReport = ctx.client.send_for_json(&ApiCall::get(ROUTE)).await?;
+    let mut report: GitReport = ctx.client.get(ROUTE).await?;
     let options = commit::hash(&(&args.file, args.prune));
     let has_new_options = report.hashes.get("options") != Some(&options);
     let is_due = checkout::newest(args).await? != report.commit || report.retry || has_new_options;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use scrap_schema::api::{
-    DryRun, FailoverBody, GrainView, MigrateBody, OperationView, PlacementView, ServicesView,
+    DryRun, FailoverBody, GrainView, MigrateBody, PlacementView, ServicesView,
 };
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
@@ -62,8 +62,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<()> {
 
 /// Starts, stops or restarts one service of a grain.
 async fn power_service(ctx: &Ctx, verb: &str, grain: &Name, service: &str) -> Result<()> {
-    let view: GrainView =
-        ctx.json_about(GRAIN, grain, &ApiCall::get(&["grains", grain.as_str()])).await?;
+    let view: GrainView = ctx.get_object(GRAIN, grain).await?;
     let stop_timeout =
         view.spec.app.and_then(|app| app.services.get(service)?.process.stop_timeout);
     let limit = SERVICE_LIMIT + Duration::from_millis(stop_timeout.map_or(0, |it| it.ms()));
@@ -85,9 +84,8 @@ pub(crate) async fn power(ctx: &Ctx, verb: &'static str, args: &GrainPowerArgs) 
     }
     let mut begun = Vec::new();
     for grain in &args.grains.grains {
-        let answer =
-            ctx.client.send_for_json(&ApiCall::post(&["grains", grain.as_str(), verb])).await;
-        begun.push(ctx.with_name_hint::<OperationView>(answer, &[(GRAIN, grain)]).await?);
+        let call = ApiCall::post(&["grains", grain.as_str(), verb]);
+        begun.push(ctx.json_about(GRAIN, grain, &call).await?);
     }
     match verb {
         "start" => operation::finish_start(ctx, begun, args.wait).await,
@@ -275,7 +273,7 @@ pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<()> {
         (Some(grain), _) => ctx.read_object(GRAIN, grain, &["placement"]).await?,
         (None, Some(file)) => {
             let manifest = super::manifest::read_single_grain(file)?;
-            ctx.client.send_for_json(&ApiCall::post(&["place"]).json(&manifest)).await?
+            ctx.client.post(&["place"], &manifest).await?
         }
         (None, None) => return Err(CommandFailure::usage("no grain and no manifest is given")),
     };

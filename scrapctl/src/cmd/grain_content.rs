@@ -90,8 +90,7 @@ async fn snapshot_hint(
     if let Err(CommandFailure::Problem { problem, .. }) = &mut result
         && problem.code == Code::NotFound
         && wanted.parse::<Guid>().is_err()
-        && let Ok(view) =
-            ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await
+        && let Ok(view) = ctx.client.get::<GrainView>(&["grains", grain.as_str()]).await
     {
         let snapshots = view.status.snapshots.iter();
         let names: Vec<String> =

@@ -80,7 +80,7 @@ fn used_images(grains: &[GrainView]) -> Vec<UsedImage<'_>> {
 }
 
 async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<()> {
-    let grains: Vec<GrainView> = ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?;
+    let grains: Vec<GrainView> = ctx.client.get(&["grains"]).await?;
     let (wanted, name) = (args.image.parse::<ImageReference>().ok(), &args.image);
     let hex = Some(name.trim_start_matches("sha256:")).filter(|it| it.len() >= 6);
     let mut all = used_images(&grains);

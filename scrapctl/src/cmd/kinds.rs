@@ -75,7 +75,7 @@ pub(super) async fn create<K: Object>(
     spec: K::Spec,
     others: Vec<Manifest>,
 ) -> Result<()> {
-    let all: Vec<K::View> = ctx.client.send_for_json(&ApiCall::get(&[K::NOUN.plural])).await?;
+    let all: Vec<K::View> = ctx.client.get(&[K::NOUN.plural]).await?;
     let present = all.iter().map(K::parts).find(|(metadata, _)| metadata.name == *name);
     let (labels, annotations) = Default::default();
     let metadata = Metadata { name: name.clone(), labels, annotations };
@@ -88,7 +88,7 @@ pub(super) async fn create<K: Object>(
     }
     let new = super::app::parse_manifest("the options", &serde_json::json!(ManifestForm(&new)))?;
     let manifests: Vec<Manifest> = [new].into_iter().chain(others).collect();
-    let applied = ctx.client.send_for_json(&ApiCall::post(&["apply"]).json(&manifests)).await?;
+    let applied = ctx.client.post(&["apply"], &manifests).await?;
     super::manifest::finish(ctx, &applied, &[], false, WaitArgs::default()).await
 }
 

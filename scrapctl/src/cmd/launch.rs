@@ -19,7 +19,6 @@ use serde_json::{Map, Value, json};
 use super::names::POLICY;
 use super::{Ctx, app, image, operation, trash};
 use crate::cli::{LaunchArgs, LaunchVolume};
-use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
@@ -61,8 +60,7 @@ pub(crate) async fn launch(ctx: &Ctx, mut args: LaunchArgs) -> Result<()> {
             launch_manifest(&name, args)
         }
     };
-    let call = ApiCall::post(&["grains"]).json(&manifest);
-    let begun = ctx.client.send_for_json(&call).await;
+    let begun = ctx.client.post(&["grains"], &manifest).await;
     let names: Vec<(Noun, &Name)> = policy.iter().map(|name| (POLICY, name)).collect();
     let begun: OperationView = ctx.with_name_hint(begun, &names).await?;
     trash::note_removed_data(ctx, &name).await;
@@ -220,9 +218,8 @@ async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<()>
 
 /// Prints a note if limits of a new program do not apply: on its node, or because one of them is a default value.
 async fn note_missing_limits(ctx: &Ctx, grain: &Name, has_default: bool) {
-    let call = ApiCall::get(&["grains", grain.as_str()]);
     // If the request fails, the grain was still created.
-    let read: Result<GrainView> = ctx.client.send_for_json(&call).await;
+    let read: Result<GrainView> = ctx.client.get(&["grains", grain.as_str()]).await;
     let note = match read.map(|view| view.status.limits_error) {
         Err(_) => format!("no node reported whether the limits apply: scrapctl info {grain}"),
         Ok(Some(why)) => format!("the limits of {grain} do not apply: {}", clean(&why)),

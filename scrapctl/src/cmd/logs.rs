@@ -82,8 +82,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
             };
         }
         tokio::time::sleep(AGAIN_AFTER).await;
-        let read = ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await;
-        let view: GrainView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
+        let view: GrainView = ctx.get_object(GRAIN, name).await?;
         if has_ended(view.status.state) {
             return Ok(());
         }
@@ -103,8 +102,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
 
 /// Fails unless the grain is an application with this service.
 async fn require_service(ctx: &Ctx, name: &Name, service: &str) -> Result<()> {
-    let read = ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await;
-    let view: GrainView = ctx.with_name_hint(read, &[(GRAIN, name)]).await?;
+    let view: GrainView = ctx.get_object(GRAIN, name).await?;
     let (message, hint) = match view.spec.app {
         Some(app) if app.services.contains_key(service) => return Ok(()),
         Some(_) => (
@@ -156,7 +154,7 @@ async fn print_part(
 pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<()> {
     let name = match &args.node {
         Some(name) => name.clone(),
-        None => ctx.client.send_for_json::<ApiInfo>(&ApiCall::get(&[])).await?.node,
+        None => ctx.client.get::<ApiInfo>(&[]).await?.node,
     };
     let call = ApiCall::get(&["nodes", name.as_str(), "logs"])
         .header("accept", "text/plain")

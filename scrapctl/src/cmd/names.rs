@@ -52,6 +52,15 @@ impl Ctx {
         self.with_name_hint(self.read(ApiCall::get(&path)).await, &[(noun, name)]).await
     }
 
+    /// Reads the current state of an object, never a stale one. Adds a hint if the object does not exist.
+    pub(crate) async fn get_object<T: DeserializeOwned>(
+        &self,
+        noun: Noun,
+        name: &Name,
+    ) -> Result<T> {
+        self.json_about(noun, name, &ApiCall::get(&[noun.plural, name.as_str()])).await
+    }
+
     /// Sends a request about an object. Adds a hint if the object does not exist.
     pub(crate) async fn send_about(
         &self,

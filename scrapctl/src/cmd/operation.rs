@@ -36,8 +36,8 @@ pub(crate) async fn run(ctx: &Ctx, command: OpCommand) -> Result<()> {
     match command {
         OpCommand::Ls(args) => ls(ctx, &args).await,
         OpCommand::Attach(args) => {
-            let call = ApiCall::get(&["operations", &args.id.to_string()]);
-            let operation: OperationView = ctx.client.send_for_json(&call).await?;
+            let operation: OperationView =
+                ctx.client.get(&["operations", &args.id.to_string()]).await?;
             finish(ctx, vec![operation], WaitArgs::default()).await
         }
         OpCommand::Cancel(args) => {

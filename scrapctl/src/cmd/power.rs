@@ -59,7 +59,7 @@ async fn this_node(ctx: &Ctx) -> Result<Name> {
             "add its name after the event; `scrapctl node ls` lists them",
         ));
     }
-    Ok(ctx.client.send_for_json::<ApiInfo>(&ApiCall::get(&[])).await?.node)
+    Ok(ctx.client.get::<ApiInfo>(&[]).await?.node)
 }
 
 async fn send_in_time(ctx: &Ctx, call: &ApiCall) -> Result<NodeView> {

@@ -48,8 +48,7 @@ pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
     if !ctx.is_for_people() {
         return;
     }
-    let read =
-        ctx.client.send_for_json::<GrainView>(&ApiCall::get(&["grains", grain.as_str()])).await;
+    let read = ctx.client.get::<GrainView>(&["grains", grain.as_str()]).await;
     if let Some(address) = read.iter().find_map(|it| it.status.address) {
         let ports = open_ports(read.iter().flat_map(|it| &it.spec.ingress));
         ctx.print.note(&format!("grain {grain} has the address {address}{ports}"));

@@ -8,7 +8,6 @@ use scrap_schema::id::Name;
 
 use super::{Ctx, template};
 use crate::cli::TemplateImportArgs;
-use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 
 /// Names of templates, with the recipe and its arguments.
@@ -32,7 +31,7 @@ pub(super) async fn offer(ctx: &Ctx, name: &Name) -> Result<()> {
         return Ok(());
     }
     // A user who may not list templates can still launch one.
-    let all = ctx.client.send_for_json::<Vec<TemplateView>>(&ApiCall::get(&["templates"])).await;
+    let all = ctx.client.get::<Vec<TemplateView>>(&["templates"]).await;
     if !all.is_ok_and(|all| all.iter().all(|it| it.metadata.name != *name)) {
         return Ok(());
     }

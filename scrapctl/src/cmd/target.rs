@@ -42,7 +42,7 @@ async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<()> {
     let TargetCreateArgs { name, repository, mut node, policy, ssh_key, host_key, user, secret } =
         args;
     if node.is_none() && repository.starts_with('/') {
-        let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+        let nodes: Vec<NodeView> = ctx.client.get(&["nodes"]).await?;
         let [only] = <[NodeView; 1]>::try_from(nodes).map_err(|_| {
             let message = "the cluster has several nodes, and a directory is on one of them";
             CommandFailure::usage_with_hint(message, "add `--node NAME`")
@@ -54,7 +54,7 @@ async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<()> {
         policies.push(ctx.read_object(POLICY, chosen, &[]).await?);
     }
     if policy.is_empty() {
-        policies = ctx.client.send_for_json(&ApiCall::get(&["policies"])).await?;
+        policies = ctx.client.get(&["policies"]).await?;
     }
     for view in &mut policies {
         match &mut view.spec.backup {
@@ -94,8 +94,7 @@ fn print_notices(ctx: &Ctx, view: &TargetView) {
 pub(super) async fn until_idle(ctx: &Ctx, name: &Name, needs_disk: bool) -> Result<TargetView> {
     let mut shown = None;
     loop {
-        let read = ctx.client.send_for_json(&ApiCall::get(&["targets", name.as_str()])).await;
-        let view: TargetView = ctx.with_name_hint(read, &[(TARGET, name)]).await?;
+        let view: TargetView = ctx.get_object(TARGET, name).await?;
         let lacks_disk = needs_disk && view.spec.removable.is_some() && view.status.disk.is_none();
         if !view.status.busy && !lacks_disk {
             return Ok(view);
@@ -167,7 +166,7 @@ async fn wait(ctx: &Ctx, name: &Name) -> Result<()> {
 
 /// Prints the restore tests of a target that have failed.
 async fn note_failed_tests(ctx: &Ctx, name: &Name) -> Result<()> {
-    let all: Vec<BackupSeriesView> = ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
+    let all: Vec<BackupSeriesView> = ctx.client.get(&["backups"]).await?;
     for status in all.iter().map(|series| &series.status) {
         if status.target == *name && !status.removed && status.test_failure.is_some() {
             let grain = &status.grain;
@@ -207,7 +206,7 @@ async fn unlock(ctx: &Ctx, name: &Name) -> Result<()> {
 
 /// Waits until a target has saved which backups are kept, because only the target has these marks after its removal.
 async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<()> {
-    let all: Vec<BackupSeriesView> = ctx.client.send_for_json(&ApiCall::get(&["backups"])).await?;
+    let all: Vec<BackupSeriesView> = ctx.client.get(&["backups"]).await?;
     let here = all.iter().filter(|series| series.status.target == *name);
     let kept: Vec<_> =
         here.flat_map(|it| &it.backups).filter(|it| it.keep == Some(Keep::Forever)).collect();

@@ -36,10 +36,6 @@ async fn revoke(ctx: &Ctx, token: &Name) -> Result<()> {
     Ok(())
 }
 
-async fn create_token(ctx: &Ctx, body: &TokenBody) -> Result<TokenMade> {
-    ctx.client.send_for_json(&ApiCall::post(&["tokens"]).json(body)).await
-}
-
 /// Parses the connection string in a response.
 pub(crate) fn parse_connection_string(text: &str) -> Result<ConnectionString> {
     let strange = |error| format!("invalid connection string in the response: {error}");
@@ -57,7 +53,7 @@ async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<()> {
         None => role,
     };
     let body = TokenBody { name, role, grains, node: None, expires: Some(expires) };
-    let created = create_token(ctx, &body).await?;
+    let created: TokenMade = ctx.client.post(&["tokens"], &body).await?;
     if !ctx.is_for_people() {
         return show::text(ctx, &created, |_| String::new());
     }
@@ -101,7 +97,7 @@ pub(crate) async fn invite(ctx: &Ctx, args: NodeAddArgs) -> Result<()> {
         node: Some(Invited { role, name: name.clone(), worker }),
         expires: Some(expires),
     };
-    let created = create_token(ctx, &body).await?;
+    let created: TokenMade = ctx.client.post(&["tokens"], &body).await?;
     if !ctx.is_for_people() {
         return show::text(ctx, &created, |_| String::new());
     }

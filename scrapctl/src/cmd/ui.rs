@@ -33,8 +33,7 @@ async fn print_link(ctx: &Ctx, args: UiArgs) -> Result<()> {
     let role = if args.owner.is_some() { Role::Owner } else { args.role.unwrap_or(Role::Viewer) };
     let grains = args.owner.into_iter().map(|owner| ("owner".to_owned(), owner)).collect();
     let body = LinkBody { role, grains, expires: args.expires };
-    let link: LinkView =
-        ctx.client.send_for_json(&ApiCall::post(&["session", "links"]).json(&body)).await?;
+    let link: LinkView = ctx.client.post(&["session", "links"], &body).await?;
     if !ctx.is_for_people() {
         return show::text(ctx, &link, |_| String::new());
     }
@@ -94,7 +93,7 @@ async fn serve(ctx: &Ctx, args: UiArgs) -> Result<()> {
 
 /// Reports a wrong token or an old node here, not in the browser.
 async fn check_access(ctx: &Ctx) -> Result<()> {
-    match ctx.client.send_for_json(&ApiCall::get(&["session"])).await {
+    match ctx.client.get(&["session"]).await {
         Ok(SessionView { user: Some(_), .. }) => Ok(()),
         // The error of this request contains the reason.
         Ok(_) => ctx.client.send(&ApiCall::get(&[])).await.map(drop),

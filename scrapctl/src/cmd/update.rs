@@ -77,8 +77,7 @@ async fn new_version(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Resul
 }
 
 pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView> {
-    let view: GrainView =
-        ctx.json_about(GRAIN, name, &ApiCall::get(&["grains", name.as_str()])).await?;
+    let view: GrainView = ctx.get_object(GRAIN, name).await?;
     if view.spec.app.is_some() {
         return Ok(view);
     }
@@ -211,7 +210,7 @@ struct Offer<'a> {
 async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
     let grains: Vec<GrainView> = match name {
         Some(name) => vec![application(ctx, name).await?],
-        None => ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?,
+        None => ctx.client.get(&["grains"]).await?,
     };
     let mut all = Vec::new();
     for grain in grains.iter().filter(|it| it.spec.app.is_some()).map(|it| &it.metadata.name) {
@@ -251,10 +250,7 @@ pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<()> {
     }
     let (env, ids, snapshot) = Default::default();
     let body = CloneBody { name: twin.clone(), snapshot, env, ids, running: true, isolated: true };
-    let cloned = ctx
-        .client
-        .send_for_json(&ApiCall::post(&["grains", name.as_str(), "clone"]).json(&body))
-        .await?;
+    let cloned = ctx.client.post(&["grains", name.as_str(), "clone"], &body).await?;
     let succeed = async |begun| {
         let mut ended = operation::watch(ctx, begun, Some(operation::START_LIMIT)).await?;
         // The steps for a database concern the original.

@@ -74,7 +74,7 @@ async fn create(
     let metadata = json!({"name": name, "labels": BTreeMap::from_iter(args.label)});
     let manifest =
         json!({"apiVersion": API_VERSION, "kind": "Volume", "metadata": metadata, "spec": spec});
-    let begun = ctx.client.send_for_json(&ApiCall::post(&["volumes"]).json(&manifest)).await;
+    let begun = ctx.client.post(&["volumes"], &manifest).await;
     let names =
         args.policy.iter().map(|it| (POLICY, it)).chain(adopt.iter().map(|it| (NODE, &it.node)));
     let begun: OperationView = ctx.with_name_hint(begun, &names.collect::<Vec<_>>()).await?;
@@ -108,7 +108,7 @@ async fn adopt(
 }
 
 async fn only_node(ctx: &Ctx) -> Result<Name> {
-    let nodes: Vec<NodeView> = ctx.client.send_for_json(&ApiCall::get(&["nodes"])).await?;
+    let nodes: Vec<NodeView> = ctx.client.get(&["nodes"]).await?;
     if let [only] = &nodes[..] {
         return Ok(only.metadata.name.clone());
     }

@@ -119,8 +119,7 @@ impl WaitTarget {
 pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<()> {
     let mut wanted = parse(&args.target, args.condition.as_deref())?;
     if let WaitTarget::Operation(id) = wanted {
-        let call = ApiCall::get(&["operations", &id.to_string()]);
-        let operation: OperationView = ctx.client.send_for_json(&call).await?;
+        let operation: OperationView = ctx.client.get(&["operations", &id.to_string()]).await?;
         return operation::finish(ctx, vec![operation], WaitArgs::default()).await;
     }
     operation::update_node_addresses(ctx).await;

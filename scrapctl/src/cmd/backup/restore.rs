@@ -96,8 +96,7 @@ async fn copy_here(ctx: &Ctx, args: &BackupRestoreArgs, id: &str, folder: &Path)
 /// Unpacks each path in the grain, with all attributes. Other files in a restored folder stay.
 async fn restore_files(ctx: &Ctx, args: &BackupRestoreArgs, id: &str) -> Result<()> {
     let name = &args.grain;
-    let call = ApiCall::get(&["grains", name.as_str()]);
-    let view: GrainView = ctx.json_about(GRAIN, name, &call).await?;
+    let view: GrainView = ctx.get_object(GRAIN, name).await?;
     if view.spec.template.is_isolated()
         && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
     {
@@ -257,8 +256,8 @@ async fn keep_snapshot(ctx: &Ctx, grain: &Name) -> Result<()> {
     let body = SnapshotBody {
         name: name.parse().map_err(|_| CommandFailure::local("the clock is wrong"))?,
     };
-    let call = ApiCall::post(&["grains", grain.as_str(), "snapshots"]).json(&body);
-    let begun: OperationView = ctx.client.send_for_json(&call).await?;
+    let begun: OperationView =
+        ctx.client.post(&["grains", grain.as_str(), "snapshots"], &body).await?;
     let ended = operation::watch(ctx, vec![begun], None).await?;
     operation::check_ended(ctx, ended, OperationState::Succeeded).await?;
     ctx.print

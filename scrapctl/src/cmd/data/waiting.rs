@@ -17,7 +17,7 @@ use crate::failure::{CommandFailure, Result};
 pub(in crate::cmd) const FIRST_PASS: &str = "import-first-pass";
 
 pub(in crate::cmd) async fn read(ctx: &Ctx, grain: &Name) -> Result<GrainView> {
-    ctx.client.send_for_json(&ApiCall::get(&["grains", grain.as_str()])).await
+    ctx.client.get(&["grains", grain.as_str()]).await
 }
 
 impl Data {

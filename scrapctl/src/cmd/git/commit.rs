@@ -86,8 +86,7 @@ impl Run<'_> {
         let (manifests, settings) =
             sources.manifests.into_iter().partition(|it| matches!(it.kind, ManifestKind::Grain(_)));
         let (definitions, folders) = read(Sources { manifests, ..sources }, checkout).await?;
-        let grains: Vec<GrainView> =
-            self.ctx.client.send_for_json(&ApiCall::get(&["grains"])).await?;
+        let grains: Vec<GrainView> = self.ctx.client.get(&["grains"]).await?;
         let removed = removed(&grains, &definitions, args.prune)?;
         // Until here, an error keeps the results of the previous commit.
         (self.report.failed, self.report.undone, self.report.notes) = Default::default();
@@ -303,7 +302,7 @@ fn removed<'a>(
 /// Returns a grain if it exists. Rejects one in the trash, which `apply` would replace with an empty grain.
 async fn present_grain(ctx: &Ctx, manifest: &Manifest) -> Result<Option<GrainView>> {
     let name = &manifest.metadata.name;
-    match ctx.client.send_for_json(&ApiCall::get(&["grains", name.as_str()])).await {
+    match ctx.client.get(&["grains", name.as_str()]).await {
         Err(failure) if failure.has_code(Code::NotFound) => (),
         result => return result.map(Some),
     }
