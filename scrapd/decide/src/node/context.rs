@@ -1,6 +1,7 @@
 //! The input of all decisions about one grain on one node.
 
-use scrap_schema::id::NodeId;
+use scrap_schema::command::Command;
+use scrap_schema::id::{NodeId, OperationId};
 use scrap_schema::operation::Operation;
 use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::{BootTime, Now};
@@ -49,6 +50,11 @@ impl GrainContext<'_> {
     /// Returns the log index on which a report is based.
     pub(crate) fn seen(self) -> Option<u64> {
         Some(self.cluster.index)
+    }
+
+    /// Returns the report that this node cannot do its part of an operation.
+    pub(crate) fn stuck(self, operation: OperationId, why: String) -> Command {
+        Command::OperationStuck { grain: self.grain.id, operation, node: self.me, why }
     }
 
     /// Returns whether a process of this grain may be alive here, or one of a grain that mounts this volume.

@@ -103,6 +103,11 @@ fn repeated_error(context: GrainContext<'_>) -> Option<String> {
         return None;
     }
     let locks = [ActionLock::Run(context.grain.id), ActionLock::Dataset(context.grain.id)];
+    lasting_error(context, locks)
+}
+
+/// Returns the error of the first of these locks whose action has failed too often.
+pub(super) fn lasting_error(context: GrainContext<'_>, locks: [ActionLock; 2]) -> Option<String> {
     let mut failures = locks.iter().filter_map(|lock| context.host.failed.get(lock));
     let failure = failures.find(|failure| failure.attempts >= ActionFailure::GIVE_UP_AFTER)?;
     Some(failure.why.clone())

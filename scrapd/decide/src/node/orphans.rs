@@ -29,14 +29,9 @@ fn handle_known_orphan(
 ) {
     let OrphanKey { grain, epoch, node } = orphan.key;
     let orphaned = (grain, epoch);
-    let gone = |head_again| HostAction::Report {
-        command: Box::new(Command::OrphanRemoved {
-            grain,
-            orphan_epoch: epoch,
-            node,
-            head_again,
-            seen: Some(index),
-        }),
+    let gone = |head_again| {
+        let (orphan_epoch, seen) = (epoch, Some(index));
+        HostAction::report(Command::OrphanRemoved { grain, orphan_epoch, node, head_again, seen })
     };
     let guid = orphan.head.guid;
     let is_in_data = |data: &DataFacts| data.snapshots.iter().any(|snapshot| snapshot.guid == guid);
@@ -84,6 +79,6 @@ fn report_new_orphans(
             shared_until: orphan.shared_until,
             seen: Some(cluster.index),
         };
-        actions.push(HostAction::Report { command: Box::new(command) });
+        actions.push(HostAction::report(command));
     }
 }

@@ -10,7 +10,7 @@ use scrap_schema::unit::Span;
 use super::context::{GrainContext, last_state};
 use super::data::is_data_lost;
 use super::{apps, failed_start, health, sync};
-use crate::facts::host::{ActionFailure, ActionLock, DataFacts, HostAction, RunFacts};
+use crate::facts::host::{ActionLock, DataFacts, HostAction, RunFacts};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{DaemonVersion, Grain, Stage};
 
@@ -19,7 +19,7 @@ pub(super) fn report_facts(context: GrainContext<'_>, actions: &mut Vec<HostActi
     if context.owns()
         && let Some(command) = unreported_fact(context)
     {
-        actions.push(HostAction::Report { command: Box::new(command) });
+        actions.push(HostAction::report(command));
     }
 }
 
@@ -48,15 +48,13 @@ fn repeated_failure(context: GrainContext<'_>) -> Option<Command> {
     let operation = context.operation()?;
     let grain = context.grain.id;
     if let Some(why) = failed_start::reason(context, operation) {
-        let (operation, node) = (operation.id, context.me);
-        return Some(Command::OperationStuck { grain, operation, node, why });
+        return Some(context.stuck(operation.id, why));
     }
     let on_data = matches!(operation.work, Work::Snapshot { .. } | Work::Restore { .. })
         || matches!(context.grain.stage, Stage::Updating { .. } | Stage::Restoring { .. })
         || context.grain.app.pending.is_some() && is_data_lost(context);
     if on_data && is_data_lost(context) {
-        let (operation, node, why) = (operation.id, context.me, "the data is missing".to_owned());
-        return Some(Command::OperationStuck { grain, operation, node, why });
+        return Some(context.stuck(operation.id, "the data is missing".to_owned()));
     }
     let locks = if on_data {
         [ActionLock::Snapshots(grain), ActionLock::Dataset(grain)]
@@ -74,10 +72,7 @@ fn repeated_failure(context: GrainContext<'_>) -> Option<Command> {
     if matches!(operation.work, Work::Restore { .. } | Work::Update { .. }) && begun {
         return None;
     }
-    let mut failures = locks.iter().filter_map(|lock| context.host.failed.get(lock));
-    let failure = failures.find(|failure| failure.attempts >= ActionFailure::GIVE_UP_AFTER)?;
-    let (operation, node) = (operation.id, context.me);
-    Some(Command::OperationStuck { grain, operation, node, why: failure.why.clone() })
+    Some(context.stuck(operation.id, failed_start::lasting_error(context, locks)?))
 }
 
 /// Returns whether everything of the grain that runs here would be killed when the lease ends.

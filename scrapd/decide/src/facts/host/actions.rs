@@ -85,6 +85,10 @@ pub enum HostAction {
 }
 
 impl HostAction {
+    pub(crate) fn report(command: Command) -> Self {
+        Self::Report { command: Box::new(command) }
+    }
+
     /// Returns the lock of this action.
     #[must_use]
     pub fn lock(&self) -> ActionLock {

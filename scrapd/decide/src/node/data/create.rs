@@ -1,6 +1,5 @@
 //! Plans the first dataset of a grain: empty, or from a template, another grain or an orphan.
 
-use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, OperationId};
 use scrap_schema::snapshot::{Guid, Purpose};
 
@@ -77,9 +76,7 @@ fn fork(
         }
         (None, _) | (_, None) => "the orphan is missing".to_owned(),
     };
-    let node = context.me;
-    let command = Box::new(Command::OperationStuck { grain, operation, node, why });
-    actions.push(HostAction::Report { command });
+    actions.push(HostAction::report(context.stuck(operation, why)));
 }
 
 fn clone(
@@ -92,9 +89,7 @@ fn clone(
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let Some(source) = context.host.data.get(&from) else {
         let why = format!("the data of grain {} is missing", context.cluster.grain_name(from));
-        let node = context.me;
-        let command = Box::new(Command::OperationStuck { grain, operation, node, why });
-        return actions.push(HostAction::Report { command });
+        return actions.push(HostAction::report(context.stuck(operation, why)));
     };
     let frozen = source.last_for(operation).map(|frozen| frozen.guid);
     // The source may have moved to another node. Then its newest snapshot here is used.

@@ -20,7 +20,7 @@ pub(super) fn reject_epoch(context: GrainContext<'_>, actions: &mut Vec<HostActi
         && context.is_free(ActionLock::Report(grain))
     {
         let command = Command::EpochRejected { grain, epoch, verified: false };
-        actions.push(HostAction::Report { command: Box::new(command) });
+        actions.push(HostAction::report(command));
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) fn give_up_lost_data(context: GrainContext<'_>, actions: &mut Vec<Hos
         && context.is_free(ActionLock::Report(grain))
     {
         let command = Command::GrainStopped { grain, epoch, at: context.now.wall, seen };
-        actions.push(HostAction::Report { command: Box::new(command) });
+        actions.push(HostAction::report(command));
     }
 }
 
@@ -59,6 +59,6 @@ pub(super) fn confirm_epoch_rejected(context: GrainContext<'_>, actions: &mut Ve
         && context.is_free(ActionLock::Report(grain))
     {
         let command = Command::EpochRejected { grain, epoch, verified: true };
-        actions.push(HostAction::Report { command: Box::new(command) });
+        actions.push(HostAction::report(command));
     }
 }

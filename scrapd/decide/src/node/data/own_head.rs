@@ -96,12 +96,9 @@ fn restore(
     }
     let command = match exists {
         true => Command::SnapshotTaken { grain, epoch, operation, snapshot: before.clone() },
-        false => {
-            let why = format!("snapshot {snapshot} does not exist there");
-            Command::OperationStuck { grain, operation, node: context.me, why }
-        }
+        false => context.stuck(operation, format!("snapshot {snapshot} does not exist there")),
     };
     if context.is_free(ActionLock::Report(grain)) {
-        actions.push(HostAction::Report { command: Box::new(command) });
+        actions.push(HostAction::report(command));
     }
 }
