@@ -68,23 +68,13 @@ async fn list(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
     let view = past_events(ctx, args).await?;
     let clock = ctx.clock();
     let theme = ctx.print.out_theme();
-    match ctx.settings.output {
-        Output::Table | Output::Wide if view.events.is_empty() => {
-            ctx.print.note("there are no events");
-            Ok(())
-        }
-        Output::Table | Output::Wide => {
-            let lines = view.events.iter().map(|event| events::line(event, &clock, theme));
-            ctx.print.out(&lines.collect::<String>())
-        }
-        // Print the whole response: programs need `index` and `oldest` to continue from there.
-        Output::Json => show::json(ctx, &view),
-        Output::Yaml => show::yaml(ctx, &view),
-        Output::Name | Output::Csv => {
-            let grid = |theme| events::grid(&view.events, theme, &clock);
-            show::list(ctx, &view.events, grid, &ListArgs::default(), "")
-        }
+    if ctx.is_for_people() && !view.events.is_empty() {
+        let lines = view.events.iter().map(|event| events::line(event, &clock, theme));
+        return ctx.print.out(&lines.collect::<String>());
     }
+    let grid = |theme| events::grid(&view.events, theme, &clock);
+    // Print the whole response: programs need `index` and `oldest` to continue from there.
+    show::list(ctx, &view, grid, &ListArgs::default(), "there are no events")
 }
 
 async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<()> {

@@ -47,10 +47,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<()> {
         snapshots::add_automatic(ctx, &mut view).await;
     }
     show_one(ctx, &view)?;
-    if view.spec.app.is_some()
-        && view.status.usage.is_some()
-        && matches!(ctx.settings.output, Output::Table | Output::Wide)
-    {
+    if view.spec.app.is_some() && view.status.usage.is_some() && ctx.is_for_people() {
         // Only the owner has this figure, and `info` also works without it.
         let call = ApiCall::get(&["grains", grain.as_str(), "services"]).with_limit(OWNER_LIMIT);
         let services = ctx.client.send_for_json::<ServicesView>(&call).await.ok();
@@ -215,13 +212,8 @@ pub(crate) fn show_one(ctx: &Ctx, view: &GrainView) -> Result<()> {
     if view.spec.is_volume() {
         return super::volume::show_one(ctx, &view.clone().into());
     }
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        view,
-        |theme| crate::render::grain_details::info(view, &clock, theme),
-        |theme| grains::grid(std::slice::from_ref(view), theme),
-    )
+    let text = |theme| crate::render::grain_details::info(view, &ctx.clock(), theme);
+    show::one(ctx, view, text, |theme| grains::grid(std::slice::from_ref(view), theme))
 }
 
 /// Asks the user to type a name before data are deleted permanently.
@@ -280,14 +272,7 @@ pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<()> {
     if args.explain && ctx.is_for_people() {
         ctx.print.out(&placement::explain(&view, ctx.print.out_theme()))?;
     } else {
-        let grid = |_| placement::grid(&view);
-        match ctx.settings.output {
-            Output::Json => show::json(ctx, &view)?,
-            Output::Yaml => show::yaml(ctx, &view)?,
-            Output::Table | Output::Wide | Output::Name | Output::Csv => {
-                show::list(ctx, &view.nodes, grid, &args.list, "there are no nodes")?;
-            }
-        }
+        show::list(ctx, &view, |_| placement::grid(&view), &args.list, "there are no nodes")?;
     }
     let suitable = view.nodes.iter().filter(|node| node.score.is_some()).count();
     let is_explained = args.explain || !matches!(ctx.settings.output, Output::Table);

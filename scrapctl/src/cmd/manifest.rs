@@ -10,7 +10,7 @@ use scrap_schema::spec::app::PrivateValues;
 
 use super::data::bound::{self, FirstData};
 use super::{Ctx, app, changed_grain, compose, operation, show};
-use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, Output, WaitArgs};
+use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::changes;
@@ -152,17 +152,12 @@ pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<()> {
     let (sources, options) = read_args(ctx, &args.files)?;
     let (applied, notices) = plan(ctx, &sources, &options).await?;
     print_notes(ctx, &applied);
-    match ctx.settings.output {
-        Output::Table | Output::Wide => {
-            ctx.print.out(&changes::diff(&applied, ctx.print.out_theme()))?;
-        }
-        Output::Json | Output::Yaml | Output::Name | Output::Csv => show::one(
-            ctx,
-            &compose::Applied { view: &applied, notices: &notices },
-            |theme| changes::diff(&applied, theme),
-            |theme| changes::grid(&applied, theme),
-        )?,
-    }
+    show::one(
+        ctx,
+        &compose::Applied { view: &applied, notices: &notices },
+        |theme| changes::diff(&applied, theme),
+        |theme| changes::grid(&applied, theme),
+    )?;
     if applied.changed { Err(CommandFailure::Status(Exit::Failed.code())) } else { Ok(()) }
 }
 

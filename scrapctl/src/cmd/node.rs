@@ -56,13 +56,8 @@ async fn info(ctx: &Ctx, node: &Name) -> Result<()> {
 }
 
 fn show_one(ctx: &Ctx, view: &NodeView) -> Result<()> {
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        view,
-        |theme| nodes::info(view, &clock, theme),
-        |theme| nodes::grid(std::slice::from_ref(view), theme),
-    )
+    let text = |theme| nodes::info(view, &ctx.clock(), theme);
+    show::one(ctx, view, text, |theme| nodes::grid(std::slice::from_ref(view), theme))
 }
 
 /// Prints the note for people, or the node for programs.

@@ -8,7 +8,7 @@ use scrap_schema::operation::{OperationState, Phase};
 use scrap_schema::time::Timestamp;
 
 use super::{Ctx, show};
-use crate::cli::{OpCommand, OpLsArgs, OpState, Output, WaitArgs};
+use crate::cli::{OpCommand, OpLsArgs, OpState, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, LogEnd, Result};
 use crate::render::operations;
@@ -57,10 +57,7 @@ async fn ls(ctx: &Ctx, args: &OpLsArgs) -> Result<()> {
         OpState::Cancelled => OperationState::Cancelled,
     });
     let call = ApiCall::get(&["operations"]).query_if("state", state).query("limit", args.limit);
-    let operations: Vec<OperationView> = ctx.read(call).await?;
-    let clock = ctx.clock();
-    let grid = |theme| operations::grid(&operations, &clock, theme);
-    show::list(ctx, &operations, grid, &args.list, "there are no operations")
+    show::read_list(ctx, call, operations::grid, &args.list, "there are no operations").await
 }
 
 /// Follows operations until they end and prints their results, or prints their ids with `--no-wait`.
@@ -85,18 +82,18 @@ async fn finish_in_state(
     limit: Option<Duration>,
 ) -> Result<()> {
     if wait.no_wait {
-        return print_begun(ctx, &begun);
+        let ids: String = begun.iter().map(|operation| format!("{}\n", operation.id)).collect();
+        return if ctx.is_for_people() { ctx.print.out(&ids) } else { print_views(ctx, &begun) };
     }
     let ended = watch(ctx, begun, limit).await?;
     let clock = ctx.clock();
     let theme = ctx.print.out_theme();
-    match ctx.settings.output {
-        Output::Table | Output::Wide => {
-            let succeeded = ended.iter().filter(|operation| operation.state == wanted);
-            let text: String = succeeded.map(|it| operations::end(it, &clock, theme)).collect();
-            ctx.print.out(&text)?;
-        }
-        Output::Json | Output::Yaml | Output::Name | Output::Csv => print_views(ctx, &ended)?,
+    if ctx.is_for_people() {
+        let succeeded = ended.iter().filter(|operation| operation.state == wanted);
+        let text: String = succeeded.map(|it| operations::end(it, &clock, theme)).collect();
+        ctx.print.out(&text)?;
+    } else {
+        print_views(ctx, &ended)?;
     }
     check_ended(ctx, ended, wanted).await
 }
@@ -215,16 +212,6 @@ fn time_on_target(operation: &OperationView) -> Option<Range<Timestamp>> {
     let start = phases.get(undo.checked_sub(1)?).filter(|it| it.phase == Phase::Start)?;
     let end = phases.get(undo + 1).map(|it| it.began).or(operation.finished)?;
     Some(start.began..end)
-}
-
-fn print_begun(ctx: &Ctx, begun: &[OperationView]) -> Result<()> {
-    match ctx.settings.output {
-        Output::Table | Output::Wide => {
-            let ids: String = begun.iter().map(|operation| format!("{}\n", operation.id)).collect();
-            ctx.print.out(&ids)
-        }
-        Output::Json | Output::Yaml | Output::Name | Output::Csv => print_views(ctx, begun),
-    }
 }
 
 /// Prints one operation alone and several as a list, because the user asked for one or several.

@@ -104,10 +104,8 @@ fn local_user(ctx: &Ctx) -> Option<String> {
 }
 
 async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
-    let orphans: Vec<OrphanView> = ctx.read(ApiCall::get(&["orphans"])).await?;
-    let clock = ctx.clock();
-    let grid = |theme| orphans::grid(&orphans, &clock, theme);
-    show::list(ctx, &orphans, grid, list, "there are no orphans")
+    let call = ApiCall::get(&["orphans"]);
+    show::read_list(ctx, call, orphans::grid, list, "there are no orphans").await
 }
 
 /// Adds a hint to the error for an orphan that does not exist.
@@ -158,11 +156,6 @@ async fn unmount(ctx: &Ctx, id: &str) -> Result<()> {
 
 async fn info(ctx: &Ctx, id: &str) -> Result<()> {
     let view = get_orphan(ctx, id).await?;
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        &view,
-        |theme| orphans::info(&view, &clock, theme),
-        |theme| orphans::grid(std::slice::from_ref(&view), &clock, theme),
-    )
+    let grid = |theme| orphans::grid(std::slice::from_ref(&view), &ctx.clock(), theme);
+    show::one(ctx, &view, |theme| orphans::info(&view, &ctx.clock(), theme), grid)
 }

@@ -37,10 +37,8 @@ pub(crate) async fn run(ctx: &Ctx, command: ProxyCommand) -> Result<()> {
 
 /// Lists the names of all grains.
 pub(crate) async fn routes(ctx: &Ctx, list: &ListArgs) -> Result<()> {
-    let all: Vec<RouteView> = ctx.read(ApiCall::get(&["routes"])).await?;
     let nothing = "no grain has a name; `launch --host` or `host` in `ingress` gives one";
-    let clock = ctx.clock();
-    show::list(ctx, &all, |theme| render::grid(&all, &clock, theme), list, nothing)
+    show::read_list(ctx, ApiCall::get(&["routes"]), render::grid, list, nothing).await
 }
 
 /// Prints the address and the links of a new grain.

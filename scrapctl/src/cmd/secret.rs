@@ -22,11 +22,8 @@ pub(crate) async fn run(ctx: &Ctx, command: SecretCommand) -> Result<()> {
 }
 
 async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
-    let all: Vec<SecretView> = ctx.read(ApiCall::get(&["secrets"])).await?;
-    let clock = ctx.clock();
-    let grid = |theme| secrets::grid(&all, &clock, theme);
     let nothing = "there are no secrets; make one with `scrapctl secret set NAME`";
-    show::list(ctx, &all, grid, list, nothing)
+    show::read_list(ctx, ApiCall::get(&["secrets"]), secrets::grid, list, nothing).await
 }
 
 async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<()> {

@@ -2,17 +2,19 @@
 
 use scrap_schema::manifest::ManifestForm;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::Ctx;
 use crate::cli::{ListArgs, Output};
+use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::grid::Grid;
-use crate::render::text::{Theme, clean_json, is_unsafe};
+use crate::render::text::{LocalClock, Theme, clean_json, is_unsafe};
 
-/// Prints a list of objects, or a note if a table would be empty.
-pub(crate) fn list<T: Serialize>(
+/// Prints the rows of a value, or a note if a table would be empty. JSON and YAML contain the whole value.
+pub(crate) fn list<T: Serialize + ?Sized>(
     ctx: &Ctx,
-    items: &[T],
+    items: &T,
     grid: impl FnOnce(Theme) -> Grid,
     list: &ListArgs,
     nothing: &str,
@@ -29,6 +31,18 @@ pub(crate) fn list<T: Serialize>(
             rows(ctx, &grid, list, form)
         }
     }
+}
+
+/// Reads a list of objects and prints it.
+pub(crate) async fn read_list<T: Serialize + DeserializeOwned>(
+    ctx: &Ctx,
+    call: ApiCall,
+    grid: fn(&[T], &LocalClock, Theme) -> Grid,
+    args: &ListArgs,
+    nothing: &str,
+) -> Result<()> {
+    let all: Vec<T> = ctx.read(call).await?;
+    list(ctx, &all, |theme| grid(&all, &ctx.clock(), theme), args, nothing)
 }
 
 /// Prints one object, with all details in the table formats.
@@ -69,9 +83,8 @@ fn rows(ctx: &Ctx, grid: &Grid, list: &ListArgs, form: Output) -> Result<()> {
     let text = match form {
         Output::Csv => grid.csv(list)?,
         Output::Name => grid.names(list)?,
-        Output::Wide => grid.table(list, true, ctx.print.out_theme())?,
-        Output::Table | Output::Json | Output::Yaml => {
-            grid.table(list, false, ctx.print.out_theme())?
+        Output::Table | Output::Wide | Output::Json | Output::Yaml => {
+            grid.table(list, form == Output::Wide, ctx.print.out_theme())?
         }
     };
     ctx.print.out(&text)

@@ -33,12 +33,9 @@ pub(crate) async fn run(ctx: &Ctx, command: TemplateCommand) -> Result<()> {
 }
 
 async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
-    let all: Vec<TemplateView> = ctx.read(ApiCall::get(&["templates"])).await?;
-    let clock = ctx.clock();
-    let grid = |theme| templates::grid(&all, &clock, theme);
     let nothing =
         "there are no templates yet; make one with `scrapctl template import NAME FILE.tar`";
-    show::list(ctx, &all, grid, list, nothing)
+    show::read_list(ctx, ApiCall::get(&["templates"]), templates::grid, list, nothing).await
 }
 
 async fn info(ctx: &Ctx, template: &Name) -> Result<()> {
@@ -47,13 +44,8 @@ async fn info(ctx: &Ctx, template: &Name) -> Result<()> {
 }
 
 fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<()> {
-    let clock = ctx.clock();
-    show::one(
-        ctx,
-        view,
-        |theme| templates::info(view, &clock, theme),
-        |theme| templates::grid(std::slice::from_ref(view), &clock, theme),
-    )
+    let grid = |theme| templates::grid(std::slice::from_ref(view), &ctx.clock(), theme);
+    show::one(ctx, view, |theme| templates::info(view, &ctx.clock(), theme), grid)
 }
 
 async fn rm(ctx: &Ctx, template: &Name) -> Result<()> {

@@ -1,7 +1,7 @@
 //! Implements the `token` commands and `node add`. Both create a secret that is shown only once.
 
 use scrap_schema::access::{Invited, Role};
-use scrap_schema::api::{TokenBody, TokenMade, TokenView};
+use scrap_schema::api::{TokenBody, TokenMade};
 use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
@@ -23,11 +23,8 @@ pub(crate) async fn run(ctx: &Ctx, command: TokenCommand) -> Result<()> {
 }
 
 async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
-    let all: Vec<TokenView> = ctx.read(ApiCall::get(&["tokens"])).await?;
-    let clock = ctx.clock();
-    let grid = |theme| tokens::grid(&all, &clock, theme);
     let nothing = "there are no tokens; make one with `scrapctl token create NAME`";
-    show::list(ctx, &all, grid, list, nothing)
+    show::read_list(ctx, ApiCall::get(&["tokens"]), tokens::grid, list, nothing).await
 }
 
 async fn revoke(ctx: &Ctx, token: &Name) -> Result<()> {
