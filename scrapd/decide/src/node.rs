@@ -91,11 +91,13 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         streams::decide(context, &mut actions);
         apps::decide(context, &mut actions);
         run::postpone_stop_for_migration(context, &mut actions);
-        reports::report_facts(context, &mut actions);
+        if context.owns() {
+            actions.extend(reports::unreported_fact(context).map(HostAction::report));
+        }
     }
     plan_removed_grains(cluster, host, &mut actions);
     data::keep_unknown(cluster, host, &mut actions);
-    orphans::decide(me, cluster, host, &mut actions);
+    actions.extend(orphans::decide(me, cluster, host));
     templates::decide(me, cluster, host, &mut actions);
     let mut actions = startable_actions(host, now, actions);
     moments::add_snapshots(me, cluster, host, now, &mut actions);

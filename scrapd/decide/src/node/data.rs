@@ -29,9 +29,9 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
                     && context.holds_head() =>
             {
                 // The data is back after all. It becomes a copy, which can be chosen like any other one.
-                convert_head_to_copy(context, data, actions);
+                actions.push(convert_head_to_copy(context, data));
             }
-            Some(_) | None => confirm_epoch_rejected(context, actions),
+            Some(_) | None => actions.extend(confirm_epoch_rejected(context)),
         };
     }
     if context.owns() && context.lacks_backup() {
@@ -40,10 +40,10 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         return actions.extend(awaited_backup(context.grain).map(|_| load));
     }
     match (context.owns(), context.data) {
-        (true, None) => create(context, actions),
+        (true, None) => actions.extend(create(context)),
         (true, Some(data)) => plan_owned_data(context, data, actions),
-        (false, Some(data)) => foreign(context, data, actions),
-        (false, None) => recreate_copy_from_orphan(context, actions),
+        (false, Some(data)) => actions.extend(foreign(context, data)),
+        (false, None) => actions.extend(recreate_copy_from_orphan(context)),
     }
 }
 
@@ -73,20 +73,20 @@ fn plan_owned_data(context: GrainContext<'_>, data: &DataFacts, actions: &mut Ve
                 let ends_at_base = data.snapshots.last().is_some_and(|it| it.guid == base.guid);
                 match ends_at_base || !at_rest || mutant::is(Mutant::PromotesAnything) {
                     true => actions.push(HostAction::Promote { grain, epoch }),
-                    false => orphan_after(context, data, Some(base.guid), actions),
+                    false => actions.push(orphan_after(context, data, Some(base.guid))),
                 }
             }
             Some(_) | None => match first.and_then(|base| orphan_ending_at(context, base)) {
-                Some(orphaned) => clear_target_dataset(context, data, orphaned, actions),
+                Some(orphaned) => actions.extend(clear_target_dataset(context, data, orphaned)),
                 // The snapshot from which the epoch should start is not here, and the node chooses no other one.
-                None if first.is_some() => reject_epoch(context, actions),
+                None if first.is_some() => actions.extend(reject_epoch(context)),
                 None => (),
             },
         },
         // This is older data of the same owner. Without a base the new epoch continues it.
         (DatasetRole::Owner, false) => match base {
             None => actions.push(HostAction::Promote { grain, epoch }),
-            Some(_) => demote_old_head(context, data, actions),
+            Some(_) => actions.push(demote_old_head(context, data)),
         },
     }
 }

@@ -38,13 +38,8 @@ fn is_hold_for(tag: &str, node: NodeId) -> bool {
 /// Holds the newest snapshot that this node and another one have in common, so that the next stream has a base. Usually
 /// the stream does that itself. This function serves streams that a stopped grain waited for, failed holds, and an
 /// owner that was a copy before.
-pub(super) fn hold(
-    context: GrainContext<'_>,
-    data: &DataFacts,
-    node: NodeId,
-    common: Guid,
-    actions: &mut Vec<HostAction>,
-) {
+pub(super) fn hold(context: GrainContext<'_>, node: NodeId, common: Guid) -> Option<HostAction> {
+    let data = context.data?;
     // The template itself keeps its snapshot. A hold for each round would delay the next one.
     let has_rounds = context.grain.sync.requires(node) || context.grain.sync.requires(context.me);
     let own = |snapshot: &&Snapshot| {
@@ -52,22 +47,14 @@ pub(super) fn hold(
     };
     let is_here = data.snapshots.iter().filter(own).any(|snapshot| snapshot.guid == common);
     let is_held = || data.held.iter().any(|(tag, held)| *held == common && is_hold_for(tag, node));
-    if is_here && !is_handed_over(context) && !is_held() {
-        actions.push(HostAction::Hold { grain: context.grain.id, node, snapshot: common });
-    }
+    let is_due = is_here && !is_handed_over(context) && !is_held();
+    is_due.then_some(HostAction::Hold { grain: context.grain.id, node, snapshot: common })
 }
 
 /// Holds the snapshot at which the next stream starts. A failed hold does not delay the copy.
-pub(super) fn hold_base(
-    context: GrainContext<'_>,
-    data: &DataFacts,
-    node: NodeId,
-    base: Guid,
-    actions: &mut Vec<HostAction>,
-) {
-    if !context.host.failed.contains_key(&ActionLock::Copy(context.grain.id, node)) {
-        hold(context, data, node, base, actions);
-    }
+pub(super) fn hold_base(context: GrainContext<'_>, node: NodeId, base: Guid) -> Option<HostAction> {
+    let has_failed = context.host.failed.contains_key(&ActionLock::Copy(context.grain.id, node));
+    hold(context, node, base).filter(|_| !has_failed)
 }
 
 /// Releases the holds that no copy needs any more, and prunes.
@@ -79,25 +66,21 @@ pub(super) fn maintain_holds(
     if is_handed_over(context) {
         return;
     }
-    release(context, data, |node| context.grain.receives(node), actions);
+    actions.extend(release(context, |node| context.grain.receives(node)));
     prune(context, data, actions);
 }
 
 /// Releases a hold for a node that has nothing to do with the grain any more, or for a backup that will not be resumed.
 pub(super) fn release(
     context: GrainContext<'_>,
-    data: &DataFacts,
     needs_hold: impl Fn(NodeId) -> bool,
-    actions: &mut Vec<HostAction>,
-) {
-    let surplus = data.held.keys().find(|tag| {
+) -> Option<HostAction> {
+    let surplus = context.data?.held.keys().find(|tag| {
         let node = tag.strip_prefix(HOLD_PREFIX);
         node.is_some_and(|node| !node.parse().is_ok_and(|node| needs_hold(NodeId(node))))
             || tag.starts_with(RESUME_HOLD) && !may_resume_backup(context)
     });
-    if let Some(tag) = surplus {
-        actions.push(HostAction::Release { grain: context.grain.id, tag: tag.clone() });
-    }
+    surplus.map(|tag| HostAction::Release { grain: context.grain.id, tag: tag.clone() })
 }
 
 /// Returns whether a ZFS target of the grain has a job, or will repeat its backup.

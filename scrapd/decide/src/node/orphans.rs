@@ -8,25 +8,14 @@ use crate::facts::host::{DataFacts, HostAction, HostFacts};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{Cluster, Orphan, OrphanKey};
 
-pub(super) fn decide(
-    me: NodeId,
-    cluster: &Cluster,
-    host: &HostFacts,
-    actions: &mut Vec<HostAction>,
-) {
-    for orphan in cluster.orphans.values().filter(|orphan| orphan.key.node == me) {
-        handle_known_orphan(orphan, cluster.index, host, actions);
-    }
-    report_new_orphans(me, cluster, host, actions);
+pub(super) fn decide(me: NodeId, cluster: &Cluster, host: &HostFacts) -> Vec<HostAction> {
+    let known = cluster.orphans.values().filter(|orphan| orphan.key.node == me);
+    let actions = known.filter_map(|orphan| handle_known_orphan(orphan, cluster.index, host));
+    actions.chain(new_orphans(me, cluster, host).map(HostAction::report)).collect()
 }
 
 /// Handles an orphan that is in the replicated state and should be removed, or is not here any more.
-fn handle_known_orphan(
-    orphan: &Orphan,
-    index: u64,
-    host: &HostFacts,
-    actions: &mut Vec<HostAction>,
-) {
+fn handle_known_orphan(orphan: &Orphan, index: u64, host: &HostFacts) -> Option<HostAction> {
     let OrphanKey { grain, epoch, node } = orphan.key;
     let orphaned = (grain, epoch);
     let gone = |head_again| {
@@ -40,35 +29,28 @@ fn handle_known_orphan(
     let in_use = host.data.get(&grain).is_some_and(is_in_data)
         || others.any(|(_, other)| other.line.contains(&guid));
     match (orphan.discard.is_some(), host.orphans.contains_key(&orphaned)) {
-        (_, false) if in_use => actions.push(gone(true)),
+        (_, false) if in_use => Some(gone(true)),
         // Only an orphan that this daemon has removed is certainly gone. After a crash the removal is repeated.
-        (true, false) if host.discarded.contains(&orphaned) => actions.push(gone(false)),
+        (true, false) if host.discarded.contains(&orphaned) => Some(gone(false)),
         // The orphan is removed, and its epoch already identifies other data.
-        (true, true) if host.orphans.get(&orphaned).is_some_and(|it| it.head.guid != guid) => (),
+        (true, true) if host.orphans.get(&orphaned).is_some_and(|it| it.head.guid != guid) => None,
         (is_discard_requested, _)
             if is_discard_requested || mutant::is(Mutant::DiscardsUnrequested) =>
         {
-            actions.push(HostAction::Discard { grain, epoch });
+            Some(HostAction::Discard { grain, epoch })
         }
-        (_, _) => (),
+        (_, _) => None,
     }
 }
 
-/// Reports orphans that are not in the replicated state yet.
-fn report_new_orphans(
-    me: NodeId,
-    cluster: &Cluster,
-    host: &HostFacts,
-    actions: &mut Vec<HostAction>,
-) {
-    for ((grain, epoch), orphan) in &host.orphans {
+/// Returns the reports of orphans that are not in the replicated state yet.
+fn new_orphans(me: NodeId, cluster: &Cluster, host: &HostFacts) -> impl Iterator<Item = Command> {
+    host.orphans.iter().filter_map(move |((grain, epoch), orphan)| {
         let key = OrphanKey { grain: *grain, epoch: *epoch, node: me };
         let known = cluster.orphans.get(&key).map(|known| known.head.guid);
         // The report contains how much data only the orphan has, so it waits for this measurement.
-        let Some(newer) = orphan.newer.filter(|_| known != Some(orphan.head.guid)) else {
-            continue;
-        };
-        let command = Command::OrphanCreated {
+        let newer = orphan.newer.filter(|_| known != Some(orphan.head.guid))?;
+        Some(Command::OrphanCreated {
             grain: *grain,
             orphan_epoch: *epoch,
             node: me,
@@ -78,7 +60,6 @@ fn report_new_orphans(
             used: orphan.used,
             shared_until: orphan.shared_until,
             seen: Some(cluster.index),
-        };
-        actions.push(HostAction::report(command));
-    }
+        })
+    })
 }

@@ -10,20 +10,12 @@ use scrap_schema::unit::Span;
 use super::context::{GrainContext, last_state};
 use super::data::is_data_lost;
 use super::{apps, failed_start, health, sync};
-use crate::facts::host::{ActionLock, DataFacts, HostAction, RunFacts};
+use crate::facts::host::{ActionLock, DataFacts, RunFacts};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{DaemonVersion, Grain, Stage};
 
-/// Reports a fact about a grain that the replicated state does not contain yet.
-pub(super) fn report_facts(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
-    if context.owns()
-        && let Some(command) = unreported_fact(context)
-    {
-        actions.push(HostAction::report(command));
-    }
-}
-
-fn unreported_fact(context: GrainContext<'_>) -> Option<Command> {
+/// Returns a fact about a grain of this node that the replicated state does not contain yet.
+pub(super) fn unreported_fact(context: GrainContext<'_>) -> Option<Command> {
     let (grain, epoch, seen) = (context.grain.id, context.grain.epoch, context.seen());
     if context.holds_head() && !context.grain.has_dataset {
         return Some(Command::DatasetCreated { grain, epoch });

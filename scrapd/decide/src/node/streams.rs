@@ -51,7 +51,7 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
             let known = context.host.copies.get(&(context.grain.id, node));
             if let Some(common) = known.and_then(|copy| copy.last_known()?.last()) {
                 // When the node is back, the stream to it starts at this snapshot.
-                hold(context, data, node, *common, actions);
+                actions.extend(hold(context, node, *common));
             }
         }
         for node in receivers.iter().filter(|node| may_send_to(context, **node)) {
@@ -91,9 +91,9 @@ fn maintain_copy(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<
         // Another action is changing the data.
         && !context.host.busy.contains(&ActionLock::Dataset(context.grain.id))
     {
-        hold(context, data, owner, newest.guid, actions);
+        actions.extend(hold(context, owner, newest.guid));
         let needs_hold = |node: NodeId| node == owner || context.grain.receives(node);
-        release(context, data, needs_hold, actions);
+        actions.extend(release(context, needs_hold));
     }
     prune(context, data, actions);
 }
@@ -141,7 +141,7 @@ fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut
         SendPlan::Diverged { common, to } => {
             let copy = context.host.copies.get(&(grain, node)).cloned().unwrap_or_default();
             let is_due = |last_answer| context.now.boot.since(last_answer) >= QUERY_INTERVAL;
-            hold_base(context, data, node, common, actions);
+            actions.extend(hold_base(context, node, common));
             // A former synchronous copy can end at a round that the new owner has never received.
             let is_awaited = matches!(
                 context.cluster.sync_status(context.grain),
@@ -162,23 +162,16 @@ fn send(context: GrainContext<'_>, data: &DataFacts, node: NodeId, actions: &mut
         }
         SendPlan::UpToDate => {
             if let Some(newest) = line.last() {
-                hold(context, data, node, newest.guid, actions);
+                actions.extend(hold(context, node, newest.guid));
             }
-            query_idle_copy(context, node, actions);
+            actions.extend(query_idle_copy(context, node));
         }
-        SendPlan::Nothing => query_idle_copy(context, node, actions),
+        SendPlan::Nothing => actions.extend(query_idle_copy(context, node)),
     }
 }
 
 /// Queries a copy that gets no streams, if its recorded state is old.
-fn query_idle_copy(context: GrainContext<'_>, node: NodeId, actions: &mut Vec<HostAction>) {
-    if is_knowledge_old(context, node) {
-        actions.push(HostAction::QueryCopy { grain: context.grain.id, node });
-    }
-}
-
-/// Returns whether the recorded state of a copy is so old that the copy has to be queried again.
-fn is_knowledge_old(context: GrainContext<'_>, node: NodeId) -> bool {
+fn query_idle_copy(context: GrainContext<'_>, node: NodeId) -> Option<HostAction> {
     let (least, most) = IDLE_QUERY_RANGE;
     let every = context.cluster.policy_of(context.grain).replicate.every;
     let after =
@@ -187,10 +180,9 @@ fn is_knowledge_old(context: GrainContext<'_>, node: NodeId) -> bool {
     let apart = context.grain.id.0 % u128::from(after.ms() / 2);
     let apart = u64::try_from(apart).unwrap_or_default();
     let after = Span::from_ms(after.ms().saturating_add(apart));
-    let last_contact =
-        context.host.copies.get(&(context.grain.id, node)).and_then(|copy| copy.last_contact);
-    last_contact.is_some_and(|last_contact| context.now.boot.since(last_contact) >= after)
-        && !is_handed_over(context)
+    let last_contact = context.host.copies.get(&(context.grain.id, node))?.last_contact?;
+    let is_due = context.now.boot.since(last_contact) >= after && !is_handed_over(context);
+    is_due.then_some(HostAction::QueryCopy { grain: context.grain.id, node })
 }
 
 /// Returns whether a stream may skip a snapshot that is newer than the copy.
@@ -226,7 +218,7 @@ fn increment(
     actions: &mut Vec<HostAction>,
 ) {
     let grain = context.grain.id;
-    hold_base(context, data, node, from, actions);
+    actions.extend(hold_base(context, node, from));
     let snapshot = data.snapshots.iter().rfind(|it| it.guid == to);
     if !snapshot.is_some_and(|it| moments::awaits_volume(context, node, it)) {
         actions.push(HostAction::Send { grain, node, from: Some(from), to });

@@ -12,7 +12,7 @@ use crate::state::cluster::Stage;
 
 /// Creates the first dataset. If the grain already had one, its data is missing, and it never gets an empty dataset.
 /// Then the node restores a matching orphan or rejects the epoch.
-pub(super) fn create(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+pub(super) fn create(context: GrainContext<'_>) -> Option<HostAction> {
     if context.grain.has_dataset && !mutant::is(Mutant::CreatesEmpty) {
         let begun =
             context.grain.epoch_history.iter().rev().find(|it| it.epoch == context.grain.epoch);
@@ -21,34 +21,28 @@ pub(super) fn create(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         let has_started = context.grain.started.is_some()
             || context.grain.is_volume() && begun.is_some_and(|it| it.answered);
         return match base.and_then(|base| orphan_ending_at(context, base)) {
-            Some((epoch, _)) => restore_orphan(context, epoch, actions),
-            None if base.is_some() && !has_started => reject_epoch(context, actions),
-            None => give_up_lost_data(context, actions),
+            Some((epoch, _)) => restore_orphan(context, epoch),
+            None if base.is_some() && !has_started => reject_epoch(context),
+            None => give_up_lost_data(context),
         };
     }
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     if let Stage::Cloning { operation, from, snapshot, orphan } = &context.grain.stage {
         return match orphan {
-            None => clone(context, *operation, *from, *snapshot, actions),
-            Some(orphan) => fork(context, *operation, (*from, *orphan), *snapshot, actions),
+            None => clone(context, *operation, *from, *snapshot),
+            Some(orphan) => fork(context, *operation, (*from, *orphan), *snapshot),
         };
     }
     let above = context.cluster.adopted_above(context.grain);
     if context.grain.stage != Stage::Stable || above.is_some_and(|it| !it.has_dataset) {
-        return;
+        return None;
     }
     match context.grain.template {
-        None => actions.push(HostAction::Create { grain, epoch }),
+        None => Some(HostAction::Create { grain, epoch }),
         // This waits until the node has the template.
         Some(template) => {
-            let context = context.host.templates.get(&template).copied();
-            let cloned = context.map(|snapshot| HostAction::CloneTemplate {
-                grain,
-                epoch,
-                template,
-                snapshot,
-            });
-            actions.extend(cloned);
+            let snapshot = *context.host.templates.get(&template)?;
+            Some(HostAction::CloneTemplate { grain, epoch, template, snapshot })
         }
     }
 }
@@ -59,8 +53,7 @@ fn fork(
     operation: OperationId,
     from: (GrainId, Epoch),
     snapshot: Option<Guid>,
-    actions: &mut Vec<HostAction>,
-) {
+) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let orphaned = context.host.orphans.get(&from);
     let free = context.host.pool.as_ref().map(|pool| pool.free);
@@ -72,11 +65,11 @@ fn fork(
             format!("not enough space for a copy of {}: {free} free", orphaned.used.rounded())
         }
         (Some(_), Some(snapshot)) => {
-            return actions.push(HostAction::CloneFrom { grain, epoch, from, orphan, snapshot });
+            return Some(HostAction::CloneFrom { grain, epoch, from, orphan, snapshot });
         }
         (None, _) | (_, None) => "the orphan is missing".to_owned(),
     };
-    actions.push(HostAction::report(context.stuck(operation, why)));
+    Some(HostAction::report(context.stuck(operation, why)))
 }
 
 fn clone(
@@ -84,12 +77,11 @@ fn clone(
     operation: OperationId,
     from: GrainId,
     snapshot: Option<Guid>,
-    actions: &mut Vec<HostAction>,
-) {
+) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let Some(source) = context.host.data.get(&from) else {
         let why = format!("the data of grain {} is missing", context.cluster.grain_name(from));
-        return actions.push(HostAction::report(context.stuck(operation, why)));
+        return Some(HostAction::report(context.stuck(operation, why)));
     };
     let frozen = source.last_for(operation).map(|frozen| frozen.guid);
     // The source may have moved to another node. Then its newest snapshot here is used.
@@ -101,15 +93,14 @@ fn clone(
     };
     match snapshot.or(frozen).or(newest) {
         Some(snapshot) => {
-            let orphan = None;
-            actions.push(HostAction::CloneFrom { grain, epoch, from, orphan, snapshot });
+            Some(HostAction::CloneFrom { grain, epoch, from, orphan: None, snapshot })
         }
         None if is_open_head(context, from, source) => {
             let name = source.next_name(source.epoch, Purpose::Final(operation));
-            actions.push(HostAction::Snapshot { grain: from, name });
+            Some(HostAction::Snapshot { grain: from, name })
         }
         // The source is being handed over or restored: the clone begins from its newest snapshot after that.
-        None => (),
+        None => None,
     }
 }
 

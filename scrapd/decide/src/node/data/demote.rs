@@ -17,21 +17,20 @@ const LOSS_KNOWN_AFTER: Span = Span::from_secs(45);
 const START_AWAITED_FOR: Span = Span::from_secs(1);
 
 /// Handles data of a grain that another node owns: a copy, or the writable dataset of a former owner.
-pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
+pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts) -> Option<HostAction> {
     let grain = context.grain.id;
-    let at_rest = context.is_at_rest();
-    if !at_rest || data.epoch > context.grain.epoch {
-        return;
+    if !context.is_at_rest() || data.epoch > context.grain.epoch {
+        return None;
     }
     match data.role {
         DatasetRole::Owner if may_be_newest_data(context, data) && is_on_line(context, data) => {
-            convert_head_to_copy(context, data, actions);
+            Some(convert_head_to_copy(context, data))
         }
         // The data is of the present epoch, and the owner is online. It stays unchanged until the grain is in a later
         // epoch.
-        DatasetRole::Owner if data.epoch == context.grain.epoch => (),
-        DatasetRole::Owner if awaits_start(context) && is_on_line(context, data) => (),
-        DatasetRole::Owner => demote_old_head(context, data, actions),
+        DatasetRole::Owner if data.epoch == context.grain.epoch => None,
+        DatasetRole::Owner if awaits_start(context) && is_on_line(context, data) => None,
+        DatasetRole::Owner => Some(demote_old_head(context, data)),
         DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => {
             // If the history does not show whether a copy has diverged, its owner compares the snapshots.
             let is_compared = |head: &Snapshot| {
@@ -44,10 +43,9 @@ pub(super) fn foreign(context: GrainContext<'_>, data: &DataFacts, actions: &mut
                 .last()
                 .is_some_and(|head| !context.grain.lineage_contains(head) && !is_compared(head));
             if diverged {
-                orphan_from_fork(context, data, actions);
-            } else if is_surplus(context) {
-                actions.push(HostAction::Destroy { grain });
+                return Some(orphan_after(context, data, fork_of(context, data)));
             }
+            is_surplus(context).then_some(HostAction::Destroy { grain })
         }
     }
 }
@@ -77,22 +75,18 @@ fn is_on_line(context: GrainContext<'_>, data: &DataFacts) -> bool {
 
 /// Converts a writable dataset to a copy with everything that is in it, after a snapshot of the last writes. No epoch
 /// has continued from other data, so the copy can be promoted.
-pub(super) fn convert_head_to_copy(
-    context: GrainContext<'_>,
-    data: &DataFacts,
-    actions: &mut Vec<HostAction>,
-) {
+pub(super) fn convert_head_to_copy(context: GrainContext<'_>, data: &DataFacts) -> HostAction {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let stopped = context.stopped();
     let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
-    actions.push(match (data.snapshots.is_empty(), measured) {
+    match (data.snapshots.is_empty(), measured) {
         (false, None) => HostAction::MeasureWrites { grain },
         (false, Some(dirty)) if dirty.bytes.0 == 0 => HostAction::Demote { grain, epoch },
         (true, _) | (false, Some(_)) => {
             let name = data.next_name(data.epoch, Purpose::Replication);
             HostAction::Snapshot { grain, name }
         }
-    });
+    }
 }
 
 /// Returns whether this node may remove its copy, because other nodes keep copies instead and one of these is in step.
@@ -120,11 +114,7 @@ fn is_surplus(context: GrainContext<'_>) -> bool {
 
 /// Handles a writable dataset whose epoch is over. It becomes a copy if nothing was written after the snapshot from
 /// which the next owner continued, and an orphan otherwise.
-pub(super) fn demote_old_head(
-    context: GrainContext<'_>,
-    data: &DataFacts,
-    actions: &mut Vec<HostAction>,
-) {
+pub(super) fn demote_old_head(context: GrainContext<'_>, data: &DataFacts) -> HostAction {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let base = fork_of(context, data);
     let at_base = base.is_some() && data.snapshots.last().map(|head| head.guid) == base;
@@ -132,13 +122,11 @@ pub(super) fn demote_old_head(
     let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
     match (at_base, measured) {
         (true, Some(_) | None) if mutant::is(Mutant::OverwritesHead) => {
-            actions.push(HostAction::Demote { grain, epoch });
+            HostAction::Demote { grain, epoch }
         }
-        (true, None) => actions.push(HostAction::MeasureWrites { grain }),
-        (true, Some(dirty)) if dirty.bytes.0 == 0 => {
-            actions.push(HostAction::Demote { grain, epoch })
-        }
-        (true, Some(_)) | (false, _) => orphan_from_fork(context, data, actions),
+        (true, None) => HostAction::MeasureWrites { grain },
+        (true, Some(dirty)) if dirty.bytes.0 == 0 => HostAction::Demote { grain, epoch },
+        (true, Some(_)) | (false, _) => orphan_after(context, data, base),
     }
 }
 
@@ -148,18 +136,13 @@ fn fork_of(context: GrainContext<'_>, data: &DataFacts) -> Option<Guid> {
     data.snapshots.iter().rev().find(on_line).map(|snapshot| snapshot.guid)
 }
 
-fn orphan_from_fork(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
-    orphan_after(context, data, fork_of(context, data), actions);
-}
-
 pub(super) fn orphan_after(
     context: GrainContext<'_>,
     data: &DataFacts,
     base: Option<Guid>,
-    actions: &mut Vec<HostAction>,
-) {
+) -> HostAction {
     let grain = context.grain.id;
-    actions.push(match OrphanAction::plan(context.me, context.host, context.grain, data, base) {
+    match OrphanAction::plan(context.me, context.host, context.grain, data, base) {
         Some(OrphanAction { epoch: Some(epoch), .. }) => HostAction::Demote { grain, epoch },
         Some(OrphanAction { epoch: None, base, name }) => HostAction::Orphan { grain, base, name },
         // There is no free epoch for the orphan, so the host rejects the action and reports that. An operator has to
@@ -169,5 +152,5 @@ pub(super) fn orphan_after(
             base,
             name: orphan_snapshot_name(context.host, grain, data),
         },
-    });
+    }
 }

@@ -12,16 +12,12 @@ const COMES_BACK_WITHIN: Span = Span::from_secs(30);
 
 /// Reports that the present epoch cannot begin here. The leader chose the base from a report, and since then this
 /// snapshot was pruned, destroyed or preserved as an orphan. Only an epoch that has not begun can be rejected.
-pub(super) fn reject_epoch(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+pub(super) fn reject_epoch(context: GrainContext<'_>) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    if context.is_idle()
-        && context.grain.stage == Stage::Stable
-        && context.grain.started.is_none()
-        && context.is_free(ActionLock::Report(grain))
-    {
-        let command = Command::EpochRejected { grain, epoch, verified: false };
-        actions.push(HostAction::report(command));
+    if context.grain.stage != Stage::Stable || context.grain.started.is_some() {
+        return None;
     }
+    report_if_idle(context, Command::EpochRejected { grain, epoch, verified: false })
 }
 
 /// Returns whether the data has been missing for so long that it probably does not come back.
@@ -33,32 +29,31 @@ pub(in crate::node) fn is_data_lost(context: GrainContext<'_>) -> bool {
 /// Gives up a grain whose data is gone, for example because a disk was replaced. The owner reports that the grain is
 /// stopped, then that the epoch cannot continue. After that the grain can start from a copy. This waits for a while,
 /// because an operator may bring a renamed dataset back.
-pub(super) fn give_up_lost_data(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+pub(super) fn give_up_lost_data(context: GrainContext<'_>) -> Option<HostAction> {
     let (grain, epoch, seen) = (context.grain.id, context.grain.epoch, context.seen());
     if !is_data_lost(context) || !context.cluster.is_needed(context.grain) {
-        return;
+        return None;
     }
     if context.grain.started.is_none() {
-        return reject_epoch(context, actions);
+        return reject_epoch(context);
     }
-    if context.is_idle()
-        && context.grain.stage == Stage::Stable
-        && context.is_free(ActionLock::Report(grain))
-    {
-        let command = Command::GrainStopped { grain, epoch, at: context.now.wall, seen };
-        actions.push(HostAction::report(command));
+    if context.grain.stage != Stage::Stable {
+        return None;
     }
+    report_if_idle(context, Command::GrainStopped { grain, epoch, at: context.now.wall, seen })
 }
 
 /// Confirms the rejection of an epoch after this node has applied it. From then on it begins nothing in this epoch. A
 /// process that started in the meantime is stopped first.
-pub(super) fn confirm_epoch_rejected(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+pub(super) fn confirm_epoch_rejected(context: GrainContext<'_>) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    if context.grain.epoch_rejection == EpochRejection::Reported
-        && context.is_idle()
-        && context.is_free(ActionLock::Report(grain))
-    {
-        let command = Command::EpochRejected { grain, epoch, verified: true };
-        actions.push(HostAction::report(command));
+    if context.grain.epoch_rejection != EpochRejection::Reported {
+        return None;
     }
+    report_if_idle(context, Command::EpochRejected { grain, epoch, verified: true })
+}
+
+fn report_if_idle(context: GrainContext<'_>, command: Command) -> Option<HostAction> {
+    let is_free = context.is_idle() && context.is_free(ActionLock::Report(context.grain.id));
+    is_free.then(|| HostAction::report(command))
 }

@@ -13,7 +13,7 @@ use crate::node::context::GrainContext;
 ///
 /// It is not created again if an earlier copy with this snapshot had nothing in common with its owner. Otherwise it
 /// would become an orphan again and again.
-pub(super) fn recreate_copy_from_orphan(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
+pub(super) fn recreate_copy_from_orphan(context: GrainContext<'_>) -> Option<HostAction> {
     let grain = context.grain;
     let grain_orphans = || context.host.orphans.iter().rev().filter(|((of, _), _)| *of == grain.id);
     let in_vain = |fork: &Snapshot| {
@@ -27,9 +27,8 @@ pub(super) fn recreate_copy_from_orphan(context: GrainContext<'_>, actions: &mut
         helps.then_some((orphan.base, orphan.head.name.clone()))
     });
     let wanted = grain.receives(context.me) && context.is_idle();
-    if let Some((base, name)) = found.filter(|_| wanted) {
-        actions.push(HostAction::Orphan { grain: grain.id, base, name });
-    }
+    let (base, name) = found.filter(|_| wanted)?;
+    Some(HostAction::Orphan { grain: grain.id, base, name })
 }
 
 /// Returns the orphan on this node that ends at a snapshot.
@@ -42,14 +41,9 @@ pub(super) fn orphan_ending_at<'a>(
     found.map(|((_, epoch), orphan)| (*epoch, orphan))
 }
 
-pub(super) fn restore_orphan(
-    context: GrainContext<'_>,
-    epoch: Epoch,
-    actions: &mut Vec<HostAction>,
-) {
-    if context.is_at_rest() && context.is_free(ActionLock::Run(context.grain.id)) {
-        actions.push(HostAction::RestoreOrphan { grain: context.grain.id, epoch });
-    }
+pub(super) fn restore_orphan(context: GrainContext<'_>, epoch: Epoch) -> Option<HostAction> {
+    let is_free = context.is_at_rest() && context.is_free(ActionLock::Run(context.grain.id));
+    is_free.then_some(HostAction::RestoreOrphan { grain: context.grain.id, epoch })
 }
 
 /// Makes room for the orphan from which the epoch starts. A copy in its place is removed if the orphan has all its
@@ -61,12 +55,11 @@ pub(super) fn clear_target_dataset(
     context: GrainContext<'_>,
     data: &DataFacts,
     (epoch, orphan): (Epoch, &OrphanFacts),
-    actions: &mut Vec<HostAction>,
-) {
+) -> Option<HostAction> {
     let has = |snapshot: &&Snapshot| orphan.line.contains(&snapshot.guid);
     if data.snapshots.iter().all(|snapshot| has(&snapshot)) {
-        return restore_orphan(context, epoch, actions);
+        return restore_orphan(context, epoch);
     }
     let common = data.snapshots.iter().take_while(has).last().map(|snapshot| snapshot.guid);
-    orphan_after(context, data, common, actions);
+    Some(orphan_after(context, data, common))
 }

@@ -20,15 +20,15 @@ pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mu
     if let Stage::Quiescing { operation, .. } = &context.grain.stage
         && (at_rest || mutant::is(Mutant::KeepsEarlyState) || mutant::is(Mutant::ReleasesRunning))
     {
-        take_final_snapshot(context, data, Purpose::Final(*operation), actions);
+        actions.extend(take_final_snapshot(context, data, Purpose::Final(*operation)));
     }
     if let Some(purpose) = awaited_snapshot(context) {
-        take_final_snapshot(context, data, purpose, actions);
+        actions.extend(take_final_snapshot(context, data, purpose));
     }
     if let Stage::Restoring { operation, snapshot } = &context.grain.stage
         && (at_rest || mutant::is(Mutant::RestoresRunning))
     {
-        restore(context, data, *operation, *snapshot, actions);
+        actions.extend(restore(context, data, *operation, *snapshot));
     }
     if let Some(operation) = context.operation()
         && let Work::Snapshot { name, .. } = &operation.work
@@ -48,11 +48,10 @@ fn take_final_snapshot(
     context: GrainContext<'_>,
     data: &DataFacts,
     purpose: Purpose,
-    actions: &mut Vec<HostAction>,
-) {
+) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     if last_state(context, &purpose).is_some() {
-        return;
+        return None;
     }
     let newest = data.snapshots.last();
     let is_final_snapshot =
@@ -61,11 +60,9 @@ fn take_final_snapshot(
     let is_measured =
         data.dirty.is_some_and(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
     if is_final_snapshot && !is_measured && !mutant::is(Mutant::KeepsEarlyState) {
-        actions.push(HostAction::MeasureWrites { grain });
-    } else {
-        let name = data.next_name(epoch, purpose);
-        actions.push(HostAction::Snapshot { grain, name });
+        return Some(HostAction::MeasureWrites { grain });
     }
+    Some(HostAction::Snapshot { grain, name: data.next_name(epoch, purpose) })
 }
 
 fn restore(
@@ -73,15 +70,14 @@ fn restore(
     data: &DataFacts,
     operation: OperationId,
     snapshot: Guid,
-    actions: &mut Vec<HostAction>,
-) {
+) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     if data.restored == Some(operation) {
-        return;
+        return None;
     }
     let Some(before) = data.last_for(operation) else {
         let name = data.next_name(epoch, Purpose::Final(operation));
-        return actions.push(HostAction::Snapshot { grain, name });
+        return Some(HostAction::Snapshot { grain, name });
     };
     let is_backup = awaited_backup(context.grain).is_some();
     let exists = is_backup || data.snapshots.iter().any(|known| known.guid == snapshot);
@@ -89,7 +85,7 @@ fn restore(
     let is_listed = context.grain.snapshots.iter().any(|known| known.guid == before.guid)
         || !context.cluster.all_run(DaemonVersion::V0_1_1);
     if exists && is_listed {
-        return actions.push(match is_backup {
+        return Some(match is_backup {
             true => HostAction::LoadBackup { grain, epoch, before: Some(before.guid) },
             false => HostAction::Restore { grain, operation, snapshot },
         });
@@ -98,7 +94,5 @@ fn restore(
         true => Command::SnapshotTaken { grain, epoch, operation, snapshot: before.clone() },
         false => context.stuck(operation, format!("snapshot {snapshot} does not exist there")),
     };
-    if context.is_free(ActionLock::Report(grain)) {
-        actions.push(HostAction::report(command));
-    }
+    context.is_free(ActionLock::Report(grain)).then(|| HostAction::report(command))
 }
