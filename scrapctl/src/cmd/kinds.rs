@@ -4,7 +4,7 @@ use scrap_schema::api::{
     GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView, VolumeView,
 };
 use scrap_schema::id::Name;
-use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Policies, Targets, Volumes};
+use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Noun, Policies, Targets, Volumes};
 use scrap_schema::manifest::{Manifest, ManifestForm, Metadata};
 
 use super::{Ctx, grain, show};
@@ -53,7 +53,7 @@ pub(super) async fn run<K: Managed>(ctx: &Ctx, command: ObjectCommand<K>) -> Res
     match command {
         ObjectCommand::Ls(list) => ls::<K>(ctx, &list).await,
         ObjectCommand::Info(args) => info::<K>(ctx, &args.name).await,
-        ObjectCommand::Rm(args) => rm::<K>(ctx, &args.name, "").await,
+        ObjectCommand::Rm(args) => rm(ctx, K::NOUN, &args.name, "").await,
     }
 }
 
@@ -77,9 +77,7 @@ pub(super) async fn create<K: Object>(
 ) -> Result<()> {
     let all: Vec<K::View> = ctx.client.get(&[K::NOUN.plural]).await?;
     let present = all.iter().map(K::parts).find(|(metadata, _)| metadata.name == *name);
-    let (labels, annotations) = Default::default();
-    let metadata = Metadata { name: name.clone(), labels, annotations };
-    let new = Manifest { metadata, kind: K::wrap(spec), line: 1 };
+    let new = new_manifest::<K>(name, spec);
     // The same command can be repeated.
     if present.is_some_and(|(_, spec)| K::wrap(spec.clone()) != new.kind) {
         let noun = K::NOUN.word;
@@ -92,12 +90,19 @@ pub(super) async fn create<K: Object>(
     super::manifest::finish(ctx, &applied, &[], false, WaitArgs::default()).await
 }
 
+/// Returns a manifest without labels and annotations.
+pub(super) fn new_manifest<K: Kind>(name: &Name, spec: K::Spec) -> Manifest {
+    let (labels, annotations) = Default::default();
+    let metadata = Metadata { name: name.clone(), labels, annotations };
+    Manifest { metadata, kind: K::wrap(spec), line: 1 }
+}
+
 /// Removes an object. `remark` ends the note about it.
-pub(super) async fn rm<K: Kind>(ctx: &Ctx, name: &Name, remark: &str) -> Result<()> {
-    let path = [K::NOUN.plural, name.as_str()];
-    let read = ctx.send_about(K::NOUN, name, &ApiCall::get(&path)).await?;
+pub(super) async fn rm(ctx: &Ctx, noun: Noun, name: &Name, remark: &str) -> Result<()> {
+    let path = [noun.plural, name.as_str()];
+    let read = ctx.send_about(noun, name, &ApiCall::get(&path)).await?;
     grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
-    ctx.print.note(&format!("{} {name} is removed{remark}", K::NOUN.word));
+    ctx.print.note(&format!("{} {name} is removed{remark}", noun.word));
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use crate::render::{devices, nodes};
 pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<()> {
     match command {
         NodeCommand::Ls(list) => ls(ctx, &list).await,
-        NodeCommand::Info(args) => info(ctx, &args.node).await,
+        NodeCommand::Info(args) => show_one(ctx, &ctx.read_object(NODE, &args.node, &[]).await?),
         NodeCommand::Devices(list) => devices(ctx, &list).await,
         NodeCommand::Logs(args) => logs::node(ctx, &args).await,
         NodeCommand::Add(args) => token::invite(ctx, args).await,
@@ -48,11 +48,6 @@ async fn devices(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     let nodes: Vec<NodeView> = ctx.read(ApiCall::get(&["nodes"])).await?;
     let all: Vec<_> = nodes.iter().flat_map(devices::of_node).collect();
     show::list(ctx, &all, |theme| devices::grid(&all, theme), list, "no node has reported a device")
-}
-
-async fn info(ctx: &Ctx, node: &Name) -> Result<()> {
-    let view: NodeView = ctx.read_object(NODE, node, &[]).await?;
-    show_one(ctx, &view)
 }
 
 fn show_one(ctx: &Ctx, view: &NodeView) -> Result<()> {

@@ -9,7 +9,6 @@ use scrap_schema::id::Name;
 use scrap_schema::kind::{
     Kind as _, NotifierService, NotifierSpec, NotifierTest, NotifierView, Notifiers,
 };
-use scrap_schema::manifest::{Manifest, Metadata};
 use scrap_schema::strict::Validate as _;
 
 use super::kinds::{self, Managed, Object};
@@ -86,12 +85,7 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
     let value = [vec![url], header].concat().join("\n").into_bytes();
     let secret =
         ApiCall::put(&["secrets", spec.secret.as_str()]).bytes("application/octet-stream", value);
-    let metadata = Metadata {
-        name: name.clone(),
-        labels: Default::default(),
-        annotations: Default::default(),
-    };
-    let manifest = Manifest { metadata, kind: Notifiers::wrap(spec), line: 1 };
+    let manifest = kinds::new_manifest::<Notifiers>(&name, spec);
     // First the notifier, so that a client that may only set secrets changes nothing.
     let put = ApiCall::put(&["notifiers", name.as_str()]).query("force", true);
     let view: NotifierView = ctx.client.send_for_json(&put.json(&manifest)).await?;
@@ -106,7 +100,7 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
 
 async fn rm(ctx: &Ctx, name: &Name) -> Result<()> {
     let view: NotifierView = ctx.read_object(Notifiers::NOUN, name, &[]).await?;
-    kinds::rm::<Notifiers>(ctx, name, "").await?;
+    kinds::rm(ctx, Notifiers::NOUN, name, "").await?;
     let (secret, others): (_, Vec<NotifierView>) =
         (view.spec.secret, ctx.read(ApiCall::get(&["notifiers"])).await?);
     // The Ansible module adds a hash to the name.

@@ -224,5 +224,5 @@ async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<()> {
 
 async fn rm(ctx: &Ctx, name: &Name) -> Result<()> {
     wait_for_kept_backups(ctx, name).await?;
-    kinds::rm::<Targets>(ctx, name, "; the backups on it stay").await
+    kinds::rm(ctx, TARGET, name, "; the backups on it stay").await
 }

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use scrap_schema::api::TemplateView;
-use scrap_schema::id::Name;
 use scrap_schema::unit::Bytes;
 
 use super::names::TEMPLATE;
-use super::{Ctx, grain, show};
+use super::{Ctx, kinds, show};
 use crate::cli::{ListArgs, TemplateCommand, TemplateImportArgs};
 use crate::client::call::ApiCall;
 use crate::client::upload;
@@ -27,8 +26,10 @@ pub(crate) async fn run(ctx: &Ctx, command: TemplateCommand) -> Result<()> {
     match command {
         TemplateCommand::Import(args) => import(ctx, args).await,
         TemplateCommand::Ls(list) => ls(ctx, &list).await,
-        TemplateCommand::Info(args) => info(ctx, &args.template).await,
-        TemplateCommand::Rm(args) => rm(ctx, &args.template).await,
+        TemplateCommand::Info(args) => {
+            show_one(ctx, &ctx.read_object(TEMPLATE, &args.template, &[]).await?)
+        }
+        TemplateCommand::Rm(args) => kinds::rm(ctx, TEMPLATE, &args.template, "").await,
     }
 }
 
@@ -38,22 +39,9 @@ async fn ls(ctx: &Ctx, list: &ListArgs) -> Result<()> {
     show::read_list(ctx, ApiCall::get(&["templates"]), templates::grid, list, nothing).await
 }
 
-async fn info(ctx: &Ctx, template: &Name) -> Result<()> {
-    let view: TemplateView = ctx.read_object(TEMPLATE, template, &[]).await?;
-    show_one(ctx, &view)
-}
-
 fn show_one(ctx: &Ctx, view: &TemplateView) -> Result<()> {
     let grid = |theme| templates::grid(std::slice::from_ref(view), &ctx.clock(), theme);
     show::one(ctx, view, |theme| templates::info(view, &ctx.clock(), theme), grid)
-}
-
-async fn rm(ctx: &Ctx, template: &Name) -> Result<()> {
-    let path = ["templates", template.as_str()];
-    let read = ctx.send_about(TEMPLATE, template, &ApiCall::get(&path)).await?;
-    grain::accept_not_found(ctx.client.send(&ApiCall::delete(&path, read.etag.as_deref())).await)?;
-    ctx.print.note(&format!("template {template} is removed"));
-    Ok(())
 }
 
 async fn import(ctx: &Ctx, args: TemplateImportArgs) -> Result<()> {

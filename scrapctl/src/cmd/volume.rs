@@ -24,7 +24,9 @@ const RELEASE_LIMIT: Duration = Duration::from_secs(90);
 pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<()> {
     match command {
         VolumeCommand::Ls(args) => ls(ctx, &args).await,
-        VolumeCommand::Info(args) => info(ctx, &args.volume).await,
+        VolumeCommand::Info(args) => {
+            show_one(ctx, &ctx.read_object(VOLUME, &args.volume, &[]).await?)
+        }
         VolumeCommand::Create(args) => create(ctx, &args.name, None, args.new).await,
         VolumeCommand::Adopt(args) => adopt(ctx, args).await,
         VolumeCommand::Release(args) => release(ctx, &args).await,
@@ -49,10 +51,6 @@ async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
         false => volumes::grid(&all, theme).with_states(ctx.is_stale()),
     };
     show::list(ctx, &all, grid, &args.list, nothing)
-}
-
-async fn info(ctx: &Ctx, name: &Name) -> Result<()> {
-    show_one(ctx, &ctx.read_object(VOLUME, name, &[]).await?)
 }
 
 /// Prints a volume with all details.
