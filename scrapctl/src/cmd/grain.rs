@@ -336,12 +336,8 @@ pub(crate) fn show_plan(ctx: &Ctx, dry: &DryRun) -> Result<()> {
     show_plan_as(ctx, dry, plan::text)
 }
 
-/// Prints the plan of a dry run for all grains of a node that is off.
-pub(crate) fn show_node_plan(ctx: &Ctx, dry: &DryRun) -> Result<()> {
-    show_plan_as(ctx, dry, plan::node_text)
-}
-
-fn show_plan_as(
+/// Does the same with another text for the plan.
+pub(super) fn show_plan_as(
     ctx: &Ctx,
     dry: &DryRun,
     text: fn(&DryRun, &LocalClock, Theme) -> String,

@@ -74,12 +74,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
             Err(failure) => return Err(failure),
         };
         if !args.follow {
-            return match end.and_then(|end| end.broken) {
-                None => Ok(()),
-                Some(outcome) => {
-                    Err(CommandFailure::local(format!("the log is incomplete: {outcome}")))
-                }
-            };
+            return require_complete(end.and_then(|end| end.broken));
         }
         tokio::time::sleep(AGAIN_AFTER).await;
         let view: GrainView = ctx.get_object(GRAIN, name).await?;
@@ -162,10 +157,12 @@ pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<()> {
     let opened = ctx.client.open(&call.flag("follow", args.follow)).await;
     let response = ctx.with_name_hint(opened, &[(NODE, &name)]).await?;
     let times = ctx.settings.environment.stdout_tty.then(|| LogTimes::new(ctx.clock()));
-    match copy(ctx, response, times, None).await? {
-        None => Ok(()),
-        Some(outcome) => Err(CommandFailure::local(format!("the log is incomplete: {outcome}"))),
-    }
+    require_complete(copy(ctx, response, times, None).await?)
+}
+
+/// Fails if the connection has broken for this reason.
+fn require_complete(broken: Option<String>) -> Result<()> {
+    broken.map_or(Ok(()), |why| Err(CommandFailure::local(format!("the log is incomplete: {why}"))))
 }
 
 /// Returns whether the program of the grain writes no more output.

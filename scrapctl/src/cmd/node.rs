@@ -8,7 +8,7 @@ use super::{Ctx, grain, logs, power, show, token};
 use crate::cli::{ConfirmOffArgs, DrainArgs, ListArgs, NodeCommand, NodeRenameArgs, NodeRmArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
-use crate::render::{devices, nodes};
+use crate::render::{devices, nodes, plan};
 
 /// Runs a `node` command.
 pub(crate) async fn run(ctx: &Ctx, command: NodeCommand) -> Result<()> {
@@ -96,7 +96,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<()> {
     let call = |dry_run| ApiCall::post(&path).json(&ConfirmOffBody { by: by.clone(), dry_run });
     let plan = async || ctx.json_about::<DryRun>(NODE, node, &call(true)).await;
     if args.dry_run {
-        return grain::show_node_plan(ctx, &plan().await?);
+        return grain::show_plan_as(ctx, &plan().await?, plan::node_text);
     }
     // Only the plan tells which grains stay stopped.
     let unseen_steps = match &args.yes {
@@ -107,7 +107,7 @@ async fn confirm_off(ctx: &Ctx, args: &ConfirmOffArgs) -> Result<()> {
             return Err(CommandFailure::usage_with_hint(message, hint));
         }
         None => {
-            grain::show_node_plan(ctx, &plan().await?)?;
+            grain::show_plan_as(ctx, &plan().await?, plan::node_text)?;
             let question = format!(
                 "This starts grains without waiting for {node}. If {node} is not off, they can run twice."
             );

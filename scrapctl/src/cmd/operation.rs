@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use scrap_schema::api::{GrainState, GrainView, OperationView};
+use scrap_schema::id::OperationId;
 use scrap_schema::operation::{OperationState, Phase};
 use scrap_schema::time::Timestamp;
 
@@ -35,11 +36,7 @@ const DETAILS_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) async fn run(ctx: &Ctx, command: OpCommand) -> Result<()> {
     match command {
         OpCommand::Ls(args) => ls(ctx, &args).await,
-        OpCommand::Attach(args) => {
-            let operation: OperationView =
-                ctx.client.get(&["operations", &args.id.to_string()]).await?;
-            finish(ctx, vec![operation], WaitArgs::default()).await
-        }
+        OpCommand::Attach(args) => attach(ctx, args.id).await,
         OpCommand::Cancel(args) => {
             let call = ApiCall::delete(&["operations", &args.op.id.to_string()], None);
             let operation: OperationView = ctx.client.send_for_json(&call).await?;
@@ -47,6 +44,12 @@ pub(crate) async fn run(ctx: &Ctx, command: OpCommand) -> Result<()> {
             finish_in_state(ctx, vec![operation], args.wait, OperationState::Cancelled, None).await
         }
     }
+}
+
+/// Follows an operation until it ends and prints its result.
+pub(super) async fn attach(ctx: &Ctx, id: OperationId) -> Result<()> {
+    let operation = ctx.client.get(&["operations", &id.to_string()]).await?;
+    finish(ctx, vec![operation], WaitArgs::default()).await
 }
 
 async fn ls(ctx: &Ctx, args: &OpLsArgs) -> Result<()> {
@@ -161,7 +164,7 @@ async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String>
 /// its log does not exist, or if the user may not read it.
 async fn read_log_end(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let (_, grain) = operation.target.split_once('/')?;
-    let text = read_log(ctx, grain, SEARCHED_LOG_LINES, "lastStart").await?;
+    let text = read_log(ctx, grain, "lastStart").await?;
     let lines = relevant_lines(text.lines().map(str::to_owned).collect(), operation);
     Some(LogEnd { grain: grain.to_owned(), of: "", lines })
 }
@@ -171,7 +174,7 @@ async fn read_log_end(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
 async fn read_log_on_target(ctx: &Ctx, operation: &OperationView) -> Option<LogEnd> {
     let there = time_on_target(operation)?;
     let (_, grain) = operation.target.split_once('/')?;
-    let text = read_log(ctx, grain, SEARCHED_LOG_LINES, "timestamps").await?;
+    let text = read_log(ctx, grain, "timestamps").await?;
     let written_there = text.lines().filter_map(|line| {
         let (time, line) = line.split_once(' ')?;
         let at = time.parse::<Timestamp>().ok()?;
@@ -198,10 +201,10 @@ fn relevant_lines(mut lines: Vec<String>, operation: &OperationView) -> Vec<Stri
 }
 
 /// Requests the last lines of the log of a grain, with one more option switched on.
-async fn read_log(ctx: &Ctx, grain: &str, lines: usize, option: &'static str) -> Option<String> {
+async fn read_log(ctx: &Ctx, grain: &str, option: &'static str) -> Option<String> {
     let call = ApiCall::get(&["grains", grain, "logs"]).header("accept", "text/plain");
-    let call = call.query("tail", lines).query(option, true).with_total_limit(DETAILS_WITHIN);
-    let reply = ctx.client.send(&call).await.ok()?;
+    let call = call.query("tail", SEARCHED_LOG_LINES).query(option, true);
+    let reply = ctx.client.send(&call.with_total_limit(DETAILS_WITHIN)).await.ok()?;
     Some(String::from_utf8_lossy(&reply.body).into_owned())
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use scrap_schema::api::{
-    DiscardBody, DryRun, ForkBody, MissingFiles, OrphanCopyBody, OrphanDiff, OrphanMount,
-    OrphanView, PromoteBody,
+    DiscardBody, ForkBody, MissingFiles, OrphanCopyBody, OrphanDiff, OrphanMount, OrphanView,
+    PromoteBody,
 };
 use scrap_schema::problem::Code;
 
@@ -47,35 +47,27 @@ async fn fork(ctx: &Ctx, args: OrphanForkArgs) -> Result<()> {
 }
 
 async fn promote(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
-    let id = args.orphan.id;
-    let path = ["orphans", id.as_str(), "promote"];
+    let path = ["orphans", &args.orphan.id, "promote"];
+    let call = |dry_run| ApiCall::post(&path).json(&PromoteBody { dry_run });
     if !args.dry_run && !args.yes {
-        let orphan = get_orphan(ctx, &id).await?;
+        let name = name(&get_orphan(ctx, &args.orphan.id).await?);
         // Show the plan before asking for confirmation.
-        let plan = ApiCall::post(&path).json(&PromoteBody { dry_run: true });
-        let plan: DryRun = with_id_hint(ctx.client.send_for_json(&plan).await)?;
-        grain::show_plan(ctx, &plan)?;
-        let name = name(&orphan);
+        start_operation(ctx, &call(true), true, args.wait).await?;
         grain::confirm(ctx, &format!("This replaces the data of grain {name}."), &name)?;
     }
-    let call = ApiCall::post(&path).json(&PromoteBody { dry_run: args.dry_run });
-    start_operation(ctx, &call, args.dry_run, args.wait).await
+    start_operation(ctx, &call(args.dry_run), args.dry_run, args.wait).await
 }
 
 async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
-    let id = args.orphan.id;
-    let path = ["orphans", id.as_str(), "discard"];
+    let path = ["orphans", &args.orphan.id, "discard"];
+    let call = |by, dry_run| ApiCall::post(&path).json(&DiscardBody { by, dry_run });
     if !args.dry_run && !args.yes {
-        let orphan = get_orphan(ctx, &id).await?;
+        let orphan = get_orphan(ctx, &args.orphan.id).await?;
         // Show the plan: only the cluster can determine whether data is deleted or only an entry of the list.
-        let plan = ApiCall::post(&path).json(&DiscardBody { by: None, dry_run: true });
-        let plan: DryRun = with_id_hint(ctx.client.send_for_json(&plan).await)?;
-        grain::show_plan(ctx, &plan)?;
+        start_operation(ctx, &call(None, true), true, args.wait).await?;
         grain::confirm(ctx, "This cannot be undone.", &name(&orphan))?;
     }
-    let body = DiscardBody { by: local_user(ctx), dry_run: args.dry_run };
-    let call = ApiCall::post(&path).json(&body);
-    start_operation(ctx, &call, args.dry_run, args.wait).await
+    start_operation(ctx, &call(local_user(ctx), args.dry_run), args.dry_run, args.wait).await
 }
 
 async fn start_operation(ctx: &Ctx, call: &ApiCall, dry_run: bool, wait: WaitArgs) -> Result<()> {

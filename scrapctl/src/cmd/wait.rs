@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use scrap_schema::api::{
     ClusterHealth, ClusterView, Condition, GrainState, GrainView, NodeState, NodeView,
-    OperationView,
 };
 use scrap_schema::codes::{ConditionReason, ConditionType};
 use scrap_schema::id::{InvalidId, Name, OperationId};
@@ -15,7 +14,7 @@ use scrap_schema::unit::Span;
 
 use super::names::{GRAIN, NODE};
 use super::{Ctx, operation};
-use crate::cli::{WaitArgs, WaitForArgs};
+use crate::cli::WaitForArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render;
@@ -119,8 +118,7 @@ impl WaitTarget {
 pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<()> {
     let mut wanted = parse(&args.target, args.condition.as_deref())?;
     if let WaitTarget::Operation(id) = wanted {
-        let operation: OperationView = ctx.client.get(&["operations", &id.to_string()]).await?;
-        return operation::finish(ctx, vec![operation], WaitArgs::default()).await;
+        return operation::attach(ctx, id).await;
     }
     operation::update_node_addresses(ctx).await;
     if let WaitTarget::Grain(_, GrainCondition::MovedTo(node)) = &mut wanted {
