@@ -121,21 +121,11 @@ pub fn start_deadline(
     deadline
 }
 
-/// Returns the actions that can begin now: the first one for each free lock.
+/// Returns the actions that can begin now: the first one for each free lock. The others follow when it is done.
 fn startable_actions(host: &HostFacts, now: Now, mut actions: Vec<HostAction>) -> Vec<HostAction> {
-    actions.retain(|action| {
-        let action_lock = action.lock();
-        let paused =
-            host.failed.get(&action_lock).is_some_and(|failure| now.boot < failure.retry_at);
-        !host.busy.contains(&action_lock) && !paused
-    });
-    first_per_lock(actions)
-}
-
-/// Returns the first action for each lock. The others follow when it is done.
-fn first_per_lock(actions: Vec<HostAction>) -> Vec<HostAction> {
     let mut taken = BTreeSet::new();
-    actions.into_iter().filter(|action| taken.insert(action.lock())).collect()
+    actions.retain(|action| host.is_free(action.lock(), now.boot) && taken.insert(action.lock()));
+    actions
 }
 
 /// Stops all grains on a node that is not a member any more. Their data stays unchanged.

@@ -186,7 +186,7 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
     for other @ (grain, owner) in others.iter().filter(|(_, owner)| owner.liveness.is_online()) {
         let mut copies = cluster.awaited_by(grain).flat_map(|it| it.sync.required());
         let loses_copy = copies.any(|node| lost.contains(&node));
-        if !keeps_quorum && (grain.armed || cluster.needs_lease(grain)) {
+        if !keeps_quorum && cluster.is_under_lease(grain) {
             grains.push(GrainForecast { outcome: ForecastOutcome::Stops, ..down(other) });
         } else if loses_copy && (!keeps_quorum || is_left_silent(cluster, grain, &lost, owner.id)) {
             let outcome = ForecastOutcome::Silent;

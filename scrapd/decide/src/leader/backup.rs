@@ -22,7 +22,7 @@ use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::{Purpose, SnapshotName};
 use scrap_schema::time::Now;
 
-use crate::facts::host::{DatasetRole, HostFacts};
+use crate::facts::host::HostFacts;
 use crate::state::cluster::{Cluster, Stage};
 use crate::state::rules::policy_for;
 
@@ -66,12 +66,9 @@ pub fn snapshot_name(
     now: Now,
     grain: GrainId,
 ) -> Option<SnapshotName> {
-    let (data, grain) = (host.data.get(&grain)?, cluster.grains.get(&grain)?);
-    let has_present_data = grain.owner == Some(me)
-        && data.role == DatasetRole::Owner
-        && data.epoch == grain.epoch
-        && host.lease.is_held(cluster.timing(), now.boot);
-    (has_present_data && grain.stage == Stage::Stable)
+    let grain = cluster.grains.get(&grain)?;
+    let data = host.head(me, grain)?;
+    (host.lease.is_held(cluster.timing(), now.boot) && grain.stage == Stage::Stable)
         .then(|| data.next_name(grain.epoch, Purpose::Replication))
 }
 

@@ -7,9 +7,7 @@ use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::{BootTime, Now};
 use scrap_schema::unit::Span;
 
-use crate::facts::host::{
-    ActionLock, DataFacts, DatasetRole, HostAction, HostFacts, Pause, RunFacts,
-};
+use crate::facts::host::{ActionLock, DataFacts, Dirty, HostAction, HostFacts, Pause, RunFacts};
 use crate::state::cluster::{Cluster, Grain};
 
 /// Longest time for which a grain that has not answered yet takes precedence over other work.
@@ -41,12 +39,9 @@ impl<'a> GrainContext<'a> {
 
     /// Returns the operation that works on the grain, if it has not ended.
     pub(crate) fn operation(self) -> Option<&'a Operation> {
-        let operation = self.grain.operation.and_then(|id| self.cluster.operations.get(&id));
-        operation.filter(|operation| !operation.state.is_final())
+        self.cluster.operation_of(self.grain).filter(|operation| !operation.state.is_final())
     }
-}
 
-impl GrainContext<'_> {
     /// Returns the log index on which a report is based.
     pub(crate) fn seen(self) -> Option<u64> {
         Some(self.cluster.index)
@@ -70,6 +65,11 @@ impl GrainContext<'_> {
     /// Returns when the last of these processes was verified to be stopped.
     pub(crate) fn stopped(self) -> Option<BootTime> {
         self.writers().filter_map(|grain| self.host.runs.get(&grain)?.stopped).max()
+    }
+
+    /// Returns the last check for writes. One that began before the stop does not show what was written until the stop.
+    pub(crate) fn writes_until_stop(self) -> Option<Dirty> {
+        self.data?.dirty.filter(|it| self.stopped().is_none_or(|stopped| it.probed >= stopped))
     }
 
     /// Returns whether a first attempt to start the grain is in progress, or among the `planned` actions. Work that can
@@ -117,19 +117,12 @@ impl GrainContext<'_> {
 
     /// Returns whether the writable dataset of the present epoch is here.
     pub(crate) fn holds_head(self) -> bool {
-        self.owns()
-            && !self.lacks_backup()
-            && self.data.is_some_and(|data| {
-                data.role == DatasetRole::Owner && data.epoch == self.grain.epoch
-            })
+        self.host.head(self.me, self.grain).is_some() && !self.lacks_backup()
     }
 
     /// Returns whether the lock is free, and the pause after its last failure is over.
     pub(crate) fn is_free(self, lock: ActionLock) -> bool {
-        let busy = self.host.busy.contains(&lock);
-        let paused =
-            self.host.failed.get(&lock).is_some_and(|failure| self.now.boot < failure.retry_at);
-        !busy && !paused
+        self.host.is_free(lock, self.now.boot)
     }
 
     /// Returns whether nothing of the grain runs here and no action changes it.
@@ -142,13 +135,9 @@ impl GrainContext<'_> {
 /// Returns the last snapshot before a hand-over. It is the newest one, was taken for this purpose after the grain had
 /// stopped, and nothing was written since.
 pub(super) fn last_state<'a>(context: GrainContext<'a>, purpose: &Purpose) -> Option<&'a Snapshot> {
-    let data = context.data?;
-    let newest = data.snapshots.last()?;
+    let newest = context.data?.snapshots.last()?;
     if newest.name.purpose != *purpose || newest.name.epoch != context.grain.epoch {
         return None;
     }
-    let dirty = data.dirty.filter(|dirty| dirty.bytes.0 == 0)?;
-    let stopped = context.stopped();
-    // A check that began before the stop does not show what was written until the stop.
-    stopped.is_none_or(|stopped| dirty.probed >= stopped).then_some(newest)
+    (context.writes_until_stop()?.bytes.0 == 0).then_some(newest)
 }

@@ -6,7 +6,7 @@ use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::facts::host::{CopyFacts, DataFacts, DatasetRole, HostAction, HostFacts};
+use crate::facts::host::{CopyFacts, DataFacts, HostAction, HostFacts};
 use crate::state::cluster::{Cluster, Grain, Stage};
 
 /// The node does not wait for a copy that could not be queried or updated for this long.
@@ -67,14 +67,13 @@ pub fn only_here(
     last: &[HostAction],
 ) -> Vec<GrainId> {
     let is_copied = |grain: &Grain| {
-        let newest = host.data.get(&grain.id).and_then(|data| data.snapshots.last());
         let is_last = |newest: &&Snapshot| {
             // The owner of a released grain has taken its last snapshot for the migration.
             matches!(grain.stage, Stage::Released { .. })
                 || last
                     .contains(&HostAction::Snapshot { grain: grain.id, name: newest.name.clone() })
         };
-        newest.filter(is_last).is_some_and(|newest| {
+        host.newest(grain.id).filter(is_last).is_some_and(|newest| {
             let copies = grain.each_receiver().filter_map(|it| host.copies.get(&(grain.id, it)));
             copies.filter_map(CopyFacts::last_known).any(|guids| guids.contains(&newest.guid))
         })
@@ -90,10 +89,8 @@ fn owned_data<'a>(
     host: &'a HostFacts,
 ) -> impl Iterator<Item = (&'a Grain, &'a DataFacts)> {
     cluster.grains.values().filter_map(move |grain| {
-        let data = host.data.get(&grain.id)?;
-        let is_head = data.role == DatasetRole::Owner && data.epoch == grain.epoch;
         let at_rest =
             matches!(grain.stage, Stage::Stable | Stage::PreCopy { .. } | Stage::Restarting { .. });
-        (grain.owner == Some(me) && is_head && at_rest).then_some((grain, data))
+        at_rest.then_some((grain, host.head(me, grain)?))
     })
 }

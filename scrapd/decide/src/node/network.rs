@@ -14,7 +14,7 @@ use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::spec::{Discovery, Egress, GrainNetwork, Ingress};
 use scrap_schema::time::BootTime;
 
-use crate::facts::host::{ActionLock, DatasetRole, HostFacts};
+use crate::facts::host::{ActionLock, HostFacts};
 use crate::state::cluster::{AddressPair, Cluster, Grain, Stage};
 use crate::state::routes::{derived_egress, derived_ingress, proxy};
 use crate::state::rules::{has_closed_ports, keeps_mac};
@@ -48,9 +48,11 @@ pub fn grain_interfaces(
     now: BootTime,
 ) -> BTreeMap<GrainId, GrainInterface> {
     let here = cluster.grains.values().filter(|grain| {
-        is_here(me, grain, host)
-            || is_migration_target(me, grain)
-                && target_may_have_interface(cluster, grain, host, now)
+        // A target that is cut off is not informed that the grain was assigned elsewhere. But its lease ends then, and
+        // with it the interface.
+        let is_leased =
+            || !cluster.is_under_lease(grain) || host.lease.is_held(cluster.timing(), now);
+        is_here(me, grain, host) || is_migration_target(me, grain) && is_leased()
     });
     here.filter_map(|grain| Some((grain.id, grain_interface(cluster, grain)?))).collect()
 }
@@ -61,27 +63,10 @@ fn is_migration_target(me: NodeId, grain: &Grain) -> bool {
     is_stopped && grain.should_run() && grain.moving_to() == Some(me)
 }
 
-/// Returns whether the target may have the interface. A target that is cut off is not informed that the grain was
-/// assigned elsewhere. But its lease ends then, and with it the interface.
-fn target_may_have_interface(
-    cluster: &Cluster,
-    grain: &Grain,
-    host: &HostFacts,
-    now: BootTime,
-) -> bool {
-    !(grain.armed || cluster.needs_lease(grain)) || host.lease.is_held(cluster.timing(), now)
-}
-
 fn is_here(me: NodeId, grain: &Grain, host: &HostFacts) -> bool {
-    if grain.owner != Some(me) {
-        return false;
-    }
-    let head = host.data.get(&grain.id);
-    let head =
-        head.is_some_and(|data| data.role == DatasetRole::Owner && data.epoch == grain.epoch);
     let alive = host.runs.get(&grain.id).is_some_and(|run| run.alive);
     // As long as nothing was started with the address here, something else may use it.
-    head && (alive || host.busy.contains(&ActionLock::Run(grain.id)))
+    host.head(me, grain).is_some() && (alive || host.busy.contains(&ActionLock::Run(grain.id)))
 }
 
 /// Returns the interface of a grain, if it has a network and an address.

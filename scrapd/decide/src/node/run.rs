@@ -86,11 +86,6 @@ pub(super) fn postpone_stop_for_migration(
     }
 }
 
-/// Returns whether the grain runs under the lease here: as soon as the cluster requires it, and as long as it is armed.
-fn under_lease(context: GrainContext<'_>) -> bool {
-    context.grain.armed || context.cluster.needs_lease(context.grain)
-}
-
 fn should_run(context: GrainContext<'_>) -> Result<(), StopReason> {
     if !context.owns() {
         return Err(StopReason::NotOwner);
@@ -180,7 +175,7 @@ fn start(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         return;
     }
     let timing = context.cluster.timing();
-    let deadline = match under_lease(context) {
+    let deadline = match context.cluster.is_under_lease(context.grain) {
         // A grain that needs a lease starts only after this node has received one.
         true if mutant::is(Mutant::StartsUnleased) => Some(context.now.boot + timing.lease),
         true if !context.host.lease.is_held(timing, context.now.boot) => return,
@@ -239,10 +234,10 @@ fn arm(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     // This node has applied that the grain does not fail over automatically any more, so the grain may outlive the
     // lease.
     let early = mutant::is(Mutant::DisarmsFirst) && !context.cluster.needs_lease(context.grain);
-    if armed && (early || !under_lease(context)) {
+    if armed && (early || !context.cluster.is_under_lease(context.grain)) {
         actions.push(HostAction::Disarm { grain: context.grain.id });
     }
-    if under_lease(context)
+    if context.cluster.is_under_lease(context.grain)
         && !armed
         && held
         && let Some(deadline) = context.host.lease.deadline(timing)

@@ -56,7 +56,7 @@ pub fn steps_without_voter(me: NodeId, cluster: &Cluster, voter: NodeId) -> Vec<
 
 /// Returns why a grain cannot start without a leader.
 fn obstacle(cluster: &Cluster, grain: &Grain) -> Option<&'static str> {
-    if grain.armed || cluster.needs_lease(grain) {
+    if cluster.is_under_lease(grain) {
         return Some("it needs a lease");
     }
     if cluster.is_gated(grain) {

@@ -386,6 +386,11 @@ impl Cluster {
         }
     }
 
+    /// Returns whether a grain runs under the lease: as soon as the cluster requires it, and as long as it is armed.
+    pub(crate) fn is_under_lease(&self, grain: &Grain) -> bool {
+        grain.armed || self.needs_lease(grain)
+    }
+
     /// Returns the setting that switches off automatic failover for a node, from the cluster or from the node itself.
     #[must_use]
     pub fn disarmed(&self, node: Option<NodeId>) -> Option<&Disarmed> {

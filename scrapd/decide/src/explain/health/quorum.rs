@@ -31,8 +31,7 @@ pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
     let voters = &input.raft.voters;
     let quorum = Quorum::of(input.cluster, voters);
     let known = input.raft.leader.is_some();
-    let leased =
-        |grain: &&Grain| grain.should_run() && (grain.armed || input.cluster.needs_lease(grain));
+    let leased = |grain: &&Grain| grain.should_run() && input.cluster.is_under_lease(grain);
     let next_loss = match known {
         true => quorum.next_loss(input.cluster.grains.values().filter(leased).count()),
         false => {

@@ -77,6 +77,17 @@ impl HostFacts {
         }
     }
 
+    /// Returns whether the lock is free, and the pause after its last failure is over.
+    pub(crate) fn is_free(&self, lock: ActionLock, now: BootTime) -> bool {
+        !self.busy.contains(&lock) && self.failed.get(&lock).is_none_or(|it| now >= it.retry_at)
+    }
+
+    /// Returns the writable dataset of the present epoch, if node `me` owns the grain.
+    pub(crate) fn head(&self, me: NodeId, grain: &Grain) -> Option<&DataFacts> {
+        let data = self.data.get(&grain.id).filter(|_| grain.owner == Some(me));
+        data.filter(|data| data.role == DatasetRole::Owner && data.epoch == grain.epoch)
+    }
+
     /// Returns the newest snapshot of a grain's dataset.
     #[must_use]
     pub fn newest(&self, grain: GrainId) -> Option<&Snapshot> {

@@ -5,7 +5,7 @@ use scrap_schema::snapshot::{Guid, Purpose};
 
 use super::missing::{give_up_lost_data, reject_epoch};
 use super::orphans::{orphan_ending_at, restore_orphan};
-use crate::facts::host::{DataFacts, DatasetRole, HostAction};
+use crate::facts::host::{DatasetRole, HostAction};
 use crate::mutant::{self, Mutant};
 use crate::node::context::GrainContext;
 use crate::state::cluster::Stage;
@@ -95,7 +95,7 @@ fn clone(
         Some(snapshot) => {
             Some(HostAction::CloneFrom { grain, epoch, from, orphan: None, snapshot })
         }
-        None if is_open_head(context, from, source) => {
+        None if is_open_head(context, from) => {
             let name = source.next_name(source.epoch, Purpose::Final(operation));
             Some(HostAction::Snapshot { grain: from, name })
         }
@@ -106,11 +106,8 @@ fn clone(
 
 /// Returns whether this node may take a snapshot of the source of a clone: it owns the present epoch, and no hand-over
 /// or restore is in progress. A snapshot after the last state of a hand-over would make the data here look diverged.
-fn is_open_head(context: GrainContext<'_>, source: GrainId, data: &DataFacts) -> bool {
+fn is_open_head(context: GrainContext<'_>, source: GrainId) -> bool {
     context.cluster.grains.get(&source).is_some_and(|grain| {
-        !grain.stage.reserves_snapshots()
-            && grain.owner == Some(context.me)
-            && data.role == DatasetRole::Owner
-            && data.epoch == grain.epoch
+        !grain.stage.reserves_snapshots() && context.host.head(context.me, grain).is_some()
     })
 }

@@ -77,9 +77,7 @@ fn is_on_line(context: GrainContext<'_>, data: &DataFacts) -> bool {
 /// has continued from other data, so the copy can be promoted.
 pub(super) fn convert_head_to_copy(context: GrainContext<'_>, data: &DataFacts) -> HostAction {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    let stopped = context.stopped();
-    let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
-    match (data.snapshots.is_empty(), measured) {
+    match (data.snapshots.is_empty(), context.writes_until_stop()) {
         (false, None) => HostAction::MeasureWrites { grain },
         (false, Some(dirty)) if dirty.bytes.0 == 0 => HostAction::Demote { grain, epoch },
         (true, _) | (false, Some(_)) => {
@@ -118,9 +116,7 @@ pub(super) fn demote_old_head(context: GrainContext<'_>, data: &DataFacts) -> Ho
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let base = fork_of(context, data);
     let at_base = base.is_some() && data.snapshots.last().map(|head| head.guid) == base;
-    let stopped = context.stopped();
-    let measured = data.dirty.filter(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
-    match (at_base, measured) {
+    match (at_base, context.writes_until_stop()) {
         (true, Some(_) | None) if mutant::is(Mutant::OverwritesHead) => {
             HostAction::Demote { grain, epoch }
         }

@@ -56,9 +56,7 @@ fn take_final_snapshot(
     let newest = data.snapshots.last();
     let is_final_snapshot =
         newest.is_some_and(|newest| newest.name.purpose == purpose && newest.name.epoch == epoch);
-    let stopped = context.stopped();
-    let is_measured =
-        data.dirty.is_some_and(|dirty| stopped.is_none_or(|stopped| dirty.probed >= stopped));
+    let is_measured = context.writes_until_stop().is_some();
     if is_final_snapshot && !is_measured && !mutant::is(Mutant::KeepsEarlyState) {
         return Some(HostAction::MeasureWrites { grain });
     }
