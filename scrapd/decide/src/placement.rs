@@ -31,9 +31,7 @@ pub(crate) use platform::{
     wrong_node_hint,
 };
 pub(crate) use round::Loads;
-use round::{
-    NodeCandidate, anti_affinity_conflicts, candidates, grains_with_anti_affinity, reported_size,
-};
+use round::{NodeCandidate, anti_affinity_conflicts, reported_size};
 pub use unfit::Unfit;
 
 mod groups;
@@ -175,33 +173,8 @@ pub fn loads(cluster: &Cluster, without: Option<GrainId>) -> BTreeMap<NodeId, No
 /// Ranks all nodes for a grain.
 #[must_use]
 pub fn place(cluster: &Cluster, observed: &Observed, wanted: PlacementRequest<'_>) -> Ranking {
-    let loads = loads(cluster, wanted.grain.map(|grain| grain.id));
-    place_among(cluster, observed, wanted, &loads)
-}
-
-/// Ranks all nodes with the loads of the caller, which places several grains in one round.
-#[must_use]
-pub fn place_among(
-    cluster: &Cluster,
-    observed: &Observed,
-    wanted: PlacementRequest<'_>,
-    loads: &BTreeMap<NodeId, NodeLoad>,
-) -> Ranking {
-    let conflicts = anti_affinity_conflicts(
-        cluster,
-        wanted,
-        &grains_with_anti_affinity(cluster),
-        &BTreeMap::new(),
-    );
-    let candidates = candidates(cluster, observed, loads);
-    let mut words = |parts: &mut Vec<ScorePart>, points: i64, what: &dyn Fn() -> String| {
-        parts.push(ScorePart { points, what: what() });
-    };
-    rank_with(
-        PlacementContext::of(cluster, wanted, &conflicts, &candidates),
-        candidates.iter(),
-        &mut words,
-    )
+    let loads = Loads::of(cluster, observed, wanted.grain.map(|grain| grain.id));
+    loads.rank_these(cluster, wanted, loads.candidates.iter(), true)
 }
 
 /// The input for all checks of a node.
@@ -216,44 +189,33 @@ struct PlacementContext<'a> {
     size: Bytes,
 }
 
-impl<'a> PlacementContext<'a> {
-    fn of(
-        cluster: &'a Cluster,
-        wanted: PlacementRequest<'a>,
-        conflicts: &'a BTreeMap<NodeId, String>,
-        candidates: &[NodeCandidate<'_>],
-    ) -> Self {
+impl Loads<'_> {
+    /// Ranks some nodes. Only with `explains` does the result contain the parts of the scores.
+    fn rank_these<'a>(
+        &self,
+        cluster: &Cluster,
+        wanted: PlacementRequest<'_>,
+        candidates: impl Iterator<Item = &'a NodeCandidate<'a>>,
+        explains: bool,
+    ) -> Ranking {
+        let conflicts = &anti_affinity_conflicts(cluster, wanted, self);
         let template = template_for(cluster, wanted.grain, wanted.spec);
         let unlimited = wanted.grain.filter(|it| it.spec.resources.disk.0 == 0);
-        let files = unlimited.map_or(Bytes(0), |it| reported_size(candidates, it));
+        let files = unlimited.map_or(Bytes(0), |it| reported_size(&self.candidates, it));
         let size = wanted.reserved().disk.max(files);
-        Self { cluster, wanted, conflicts, template, size }
-    }
-}
-
-/// Records a part of a score, with its reason.
-type PenaltyFn<'a> = &'a mut dyn FnMut(&mut Vec<ScorePart>, i64, &dyn Fn() -> String);
-
-fn rank_with<'a>(
-    view: PlacementContext<'_>,
-    candidates: impl Iterator<Item = &'a NodeCandidate<'a>>,
-    words: PenaltyFn<'_>,
-) -> Ranking {
-    let mut ranking = Ranking::default();
-    let domains = Domains::of(view);
-    for node_candidate in candidates {
-        let unfit = unfit_reasons(view, node_candidate);
-        if unfit.is_empty() {
-            let mut parts = Vec::new();
-            let add_part = |points: i64, what: &dyn Fn() -> String| words(&mut parts, points, what);
-            let score = score(view, &domains, node_candidate, add_part);
-            ranking.fit.push(RankedNode { node: node_candidate.node.id, score, parts });
-        } else {
-            ranking.unfit.insert(node_candidate.node.id, unfit);
+        let view = PlacementContext { cluster, wanted, conflicts, template, size };
+        let mut ranking = Ranking::default();
+        for candidate in candidates {
+            let unfit = unfit_reasons(view, candidate);
+            if unfit.is_empty() {
+                ranking.fit.push(score(view, candidate, explains));
+            } else {
+                ranking.unfit.insert(candidate.node.id, unfit);
+            }
         }
+        ranking.fit.sort_by_key(|candidate| (Reverse(candidate.score), candidate.node));
+        ranking
     }
-    ranking.fit.sort_by_key(|candidate| (Reverse(candidate.score), candidate.node));
-    ranking
 }
 
 fn unfit_reasons(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Vec<Unfit> {
@@ -280,7 +242,7 @@ fn unfit_reasons(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> V
     if wanted.purpose == PlacementPurpose::Run {
         cannot_run(view, candidate, &mut unfit);
     }
-    unfit.extend(lacks_disk(wanted, view.size, candidate));
+    unfit.extend(lacks_disk(view, candidate));
     unfit.extend(storage_refusal(wanted, candidate));
     unfit
 }
@@ -341,12 +303,8 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     }
 }
 
-fn lacks_disk(
-    wanted: PlacementRequest<'_>,
-    size: Bytes,
-    candidate: &NodeCandidate<'_>,
-) -> Option<Unfit> {
-    let requested = size.0;
+fn lacks_disk(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Option<Unfit> {
+    let (wanted, requested) = (view.wanted, view.size.0);
     let reserved = candidate.load.disk.0.saturating_add(requested);
     let used = candidate.report.map_or(0, |report| report.usage.disk.0);
     // The larger value counts: reserved or used space.
@@ -378,21 +336,16 @@ fn share(free: u64, whole: u64) -> i64 {
     i64::try_from(points.min(FREE_POINTS)).unwrap_or(0)
 }
 
-fn score(
-    view: PlacementContext<'_>,
-    domains: &Domains<'_>,
-    candidate: &NodeCandidate<'_>,
-    mut add_part: impl FnMut(i64, &dyn Fn() -> String),
-) -> i64 {
+fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bool) -> RankedNode {
     let (node, load, wanted) = (candidate.node, candidate.load, view.wanted);
     let report = candidate.report.map(|report| report.usage).unwrap_or_default();
     let memory = node.facts.memory.0.saturating_sub(load.memory.0.max(report.memory.0));
     let cpu = node.facts.cpu.0.saturating_sub(load.cpu.0.max(report.cpu.0));
     let disk = node.facts.disk.0.saturating_sub(load.disk.0.max(report.disk.0));
-    let mut sum = 0_i64;
+    let mut ranked = RankedNode { node: node.id, score: 0, parts: Vec::new() };
     let mut add = |points: i64, what: &dyn Fn() -> String| {
-        sum = sum.saturating_add(points);
-        add_part(points, what);
+        ranked.score = ranked.score.saturating_add(points);
+        ranked.parts.extend(explains.then(|| ScorePart { points, what: what() }));
     };
     let rounded = |free: u64| Bytes(free).rounded();
     // These parts are listed even if nothing is free, because users look for them.
@@ -430,39 +383,21 @@ fn score(
     for device in optional.filter(|it| devices.find(wanted.grain, it).is_ok()) {
         add(PREFER_POINTS, &|| format!("has device {}", device.source));
     }
-    if domains.is_new(node) {
+    if is_in_new_domain(view, node) {
         add(SPREAD_POINTS, &|| "is in another failure domain".to_owned());
     }
-    sum
+    ranked
 }
 
-/// The failure domains in which a grain already has data.
-struct Domains<'a> {
-    /// The label that contains the failure domain of a node; `None`: failure domains do not matter.
-    key: Option<String>,
-    taken: Vec<(NodeId, Option<&'a String>)>,
-}
-
-impl<'a> Domains<'a> {
-    fn of(view: PlacementContext<'a>) -> Self {
-        let grain = view.wanted.grain.filter(|_| view.wanted.purpose == PlacementPurpose::Copy);
-        let key = grain.and_then(|grain| view.cluster.policy_of(grain).replicate.spread.clone());
-        let (Some(grain), Some(key)) = (grain, key) else {
-            return Self { key: None, taken: Vec::new() };
-        };
-        let places = grain.standbys.iter().copied().chain(grain.owner);
-        let domain =
-            |id: NodeId| view.cluster.nodes.get(&id).and_then(|node| node.labels.get(&key));
-        let taken = places.map(|id| (id, domain(id))).collect();
-        Self { key: Some(key), taken }
-    }
-
-    /// Returns whether the node has another value of the policy's spread label than the nodes that already have data of
-    /// the grain.
-    fn is_new(&self, node: &Node) -> bool {
-        let domain = self.key.as_ref().and_then(|key| node.labels.get(key));
-        domain.is_some() && self.taken.iter().all(|(id, taken)| *id == node.id || *taken != domain)
-    }
+/// Returns whether the node for a copy has another value of the policy's spread label than the nodes that already have
+/// data of the grain.
+fn is_in_new_domain(view: PlacementContext<'_>, node: &Node) -> bool {
+    let copied = view.wanted.grain.filter(|_| view.wanted.purpose == PlacementPurpose::Copy);
+    let Some(grain) = copied else { return false };
+    let policy = view.cluster.policy_of(grain);
+    let domain = |id| view.cluster.nodes.get(&id)?.labels.get(policy.replicate.spread.as_ref()?);
+    let mut others = grain.standbys.iter().copied().chain(grain.owner).filter(|id| *id != node.id);
+    domain(node.id).is_some_and(|own| others.all(|id| domain(id) != Some(own)))
 }
 
 #[cfg(test)]

@@ -7,10 +7,7 @@ use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::spec::{Labels, has_all, selector};
 use scrap_schema::unit::Bytes;
 
-use super::{
-    NodeLoad, PlacementContext, PlacementPurpose, PlacementRequest, Ranking, ScorePart, loads,
-    rank_with,
-};
+use super::{NodeLoad, PlacementPurpose, PlacementRequest, Ranking, loads};
 use crate::facts::observed::{NodeReport, Observed};
 use crate::state::cluster::{Cluster, Grain, Node};
 
@@ -37,25 +34,12 @@ pub(super) fn reported_size(candidates: &[NodeCandidate<'_>], grain: &Grain) -> 
     data.map_or(Bytes(0), |data| data.live())
 }
 
-pub(super) fn candidates<'a>(
-    cluster: &'a Cluster,
-    observed: &'a Observed,
-    loads: &BTreeMap<NodeId, NodeLoad>,
-) -> Vec<NodeCandidate<'a>> {
-    let candidate = |node: &'a Node| NodeCandidate {
-        node,
-        report: observed.nodes.get(&node.id),
-        load: loads.get(&node.id).copied().unwrap_or_default(),
-    };
-    cluster.nodes.values().map(candidate).collect()
-}
-
 /// The nodes with their loads. Each placement of a round updates the loads for the following ones.
 #[derive(Clone)]
 pub(crate) struct Loads<'a> {
     /// Ordered by node id.
     pub(super) candidates: Vec<NodeCandidate<'a>>,
-    /// Grains with anti-affinity.
+    /// Grains with anti-affinity, which are usually few.
     selective_grains: Vec<GrainId>,
     /// The nodes on which this round has placed grains.
     pub(super) placed: BTreeMap<GrainId, NodeId>,
@@ -67,17 +51,24 @@ impl<'a> Loads<'a> {
         observed: &'a Observed,
         without: Option<GrainId>,
     ) -> Self {
-        let candidates = candidates(cluster, observed, &loads(cluster, without));
+        let loads = loads(cluster, without);
+        let candidate = |node: &'a Node| NodeCandidate {
+            node,
+            report: observed.nodes.get(&node.id),
+            load: loads.get(&node.id).copied().unwrap_or_default(),
+        };
+        let selective =
+            cluster.grains.values().filter(|it| !it.spec.placement.apart_from.is_empty());
         Self {
-            candidates,
-            selective_grains: grains_with_anti_affinity(cluster),
+            candidates: cluster.nodes.values().map(candidate).collect(),
+            selective_grains: selective.map(|grain| grain.id).collect(),
             placed: BTreeMap::new(),
         }
     }
 
     /// Ranks all nodes for a grain, without texts for the parts of the scores.
     pub(crate) fn rank(&self, cluster: &Cluster, wanted: PlacementRequest<'_>) -> Ranking {
-        self.rank_these(cluster, wanted, self.candidates.iter())
+        self.rank_these(cluster, wanted, self.candidates.iter(), false)
     }
 
     /// Ranks only the given nodes.
@@ -88,23 +79,7 @@ impl<'a> Loads<'a> {
         nodes: impl Iterator<Item = NodeId>,
     ) -> Ranking {
         let candidates = nodes.filter_map(|node| self.candidates.get(self.position(node)?));
-        self.rank_these(cluster, wanted, candidates)
-    }
-
-    fn rank_these<'b>(
-        &self,
-        cluster: &Cluster,
-        wanted: PlacementRequest<'_>,
-        candidates: impl Iterator<Item = &'b NodeCandidate<'b>>,
-    ) -> Ranking {
-        let conflicts =
-            anti_affinity_conflicts(cluster, wanted, &self.selective_grains, &self.placed);
-        let mut silent = |_: &mut Vec<ScorePart>, _: i64, _: &dyn Fn() -> String| ();
-        rank_with(
-            PlacementContext::of(cluster, wanted, &conflicts, &self.candidates),
-            candidates,
-            &mut silent,
-        )
+        self.rank_these(cluster, wanted, candidates, false)
     }
 
     fn position(&self, node: NodeId) -> Option<usize> {
@@ -157,13 +132,6 @@ impl<'a> Loads<'a> {
     }
 }
 
-/// Returns the grains with anti-affinity, which are usually few.
-pub(super) fn grains_with_anti_affinity(cluster: &Cluster) -> Vec<GrainId> {
-    let selective_grains =
-        cluster.grains.values().filter(|grain| !grain.spec.placement.apart_from.is_empty());
-    selective_grains.map(|grain| grain.id).collect()
-}
-
 /// Returns the first of these sets whose labels the grain has completely.
 fn matching_set<'a>(sets: &'a [Labels], labels: &Labels) -> Option<&'a Labels> {
     sets.iter().find(|set| !set.is_empty() && has_all(labels, set))
@@ -173,8 +141,7 @@ fn matching_set<'a>(sets: &'a [Labels], labels: &Labels) -> Option<&'a Labels> {
 pub(super) fn anti_affinity_conflicts(
     cluster: &Cluster,
     wanted: PlacementRequest<'_>,
-    selective_grains: &[GrainId],
-    placed: &BTreeMap<GrainId, NodeId>,
+    Loads { selective_grains, placed, .. }: &Loads<'_>,
 ) -> BTreeMap<NodeId, String> {
     if wanted.purpose == PlacementPurpose::Copy {
         return BTreeMap::new();
