@@ -177,17 +177,20 @@ fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<()> {
     })
 }
 
-/// Translates a project together with its grain, if that exists. Returns both.
+/// Translates a project together with its grain, if that exists. Returns it with its manifest.
 pub(super) async fn read_for_cluster(
     ctx: &Ctx,
     local: &LocalProject,
-) -> Result<(Project, Option<Manifest>)> {
+    replace: bool,
+) -> Result<(Project, Manifest)> {
     let present = match app::present_grain(ctx, &local.name()?).await {
         // The errors of the project come first.
         Err(failure) => return local.read(None).and(Err(failure)),
         Ok(present) => present,
     };
-    Ok((local.read(present.as_ref().and_then(app::app_of))?, present))
+    let mut project = local.read(present.as_ref().and_then(app::app_of))?;
+    let manifest = manifest_of(ctx, local, &mut project, present.as_ref(), replace).await?;
+    Ok((project, manifest))
 }
 
 /// Returns the manifest of a project for this cluster, and prints its notices.

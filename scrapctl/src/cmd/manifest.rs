@@ -127,8 +127,7 @@ fn print_notes(ctx: &Ctx, applied: &ApplyView) {
 /// Prints the warnings about the new manifest of a grain. There are none for users who may not use `apply`.
 pub(super) async fn note_change(ctx: &Ctx, grain: &Manifest) {
     let call = ApiCall::post(&["apply"]).query("dryRun", true).json(&[grain]);
-    let planned: Result<ApplyView> = ctx.client.send_for_json(&call).await;
-    if let Ok(planned) = planned {
+    if let Ok(planned) = ctx.client.send_for_json::<ApplyView>(&call).await {
         print_notes(ctx, &planned);
     }
 }
@@ -174,10 +173,7 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
     let mut manifests = sources.manifests.clone();
     let (mut secrets, mut notices, mut projects, mut data) = (vec![], vec![], vec![], vec![]);
     for local in &sources.projects {
-        let (mut project, present) = compose::read_for_cluster(ctx, local).await?;
-        let manifest =
-            compose::manifest_of(ctx, local, &mut project, present.as_ref(), options.replace)
-                .await?;
+        let (project, manifest) = compose::read_for_cluster(ctx, local, options.replace).await?;
         notices.extend(project.notices.iter().map(ToString::to_string));
         secrets.push((manifest.clone(), project.private.clone()));
         projects.push((&local.folder, project));

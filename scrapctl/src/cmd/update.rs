@@ -288,9 +288,7 @@ async fn version_in_file(
     args: &NewImagesArgs,
 ) -> Result<Option<Version>> {
     let local = compose::LocalProject::open(&args.file, None)?;
-    let (mut project, present) = compose::read_for_cluster(ctx, &local).await?;
-    let mut manifest =
-        compose::manifest_of(ctx, &local, &mut project, present.as_ref(), false).await?;
+    let (project, mut manifest) = compose::read_for_cluster(ctx, &local, false).await?;
     let (name, found) = (&view.metadata.name, &manifest.metadata.name);
     if name != found {
         let hint = format!("name that grain, or write `name: {name}` at the top of the file");

@@ -183,6 +183,7 @@ fn duplicate_error(manifest: &Manifest, first: &str) -> FieldError {
 }
 
 /// A search for manifests and compose files.
+#[derive(Default)]
 struct Search<'a> {
     recursive: bool,
     checkout: Option<&'a Path>,
@@ -196,13 +197,7 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn run(paths: &[PathBuf], recursive: bool, checkout: Option<&'a Path>) -> Result<Self> {
-        let mut search = Self {
-            recursive,
-            checkout,
-            texts: Vec::new(),
-            skipped: Vec::new(),
-            closed: Vec::new(),
-        };
+        let mut search = Self { recursive, checkout, ..Self::default() };
         for path in paths {
             let (local, before) = (search.resolve(path)?, search.texts.len());
             if local.as_os_str() == "-" {
