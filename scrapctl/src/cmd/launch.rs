@@ -14,7 +14,7 @@ use scrap_schema::spec::app::{
 };
 use scrap_schema::spec::{Amounts, Ingress, Protocol, Resources, Template, VolumeMount};
 use scrap_schema::unit::{Bytes, MilliCpu};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::names::POLICY;
 use super::{Ctx, app, image, operation, trash};
@@ -237,90 +237,58 @@ async fn note_missing_limits(ctx: &Ctx, grain: &Name, has_default: bool) {
 /// Creates the manifest. It contains what the user specified, and the size of a container. The cluster adds the other
 /// defaults.
 fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
-    let mut spec = Map::new();
-    let mut set = |key: &str, value: Value| {
-        spec.insert(key.to_owned(), value);
-    };
-    set("template", json!(args.template));
-    if !args.command.is_empty() {
-        set("command", json!(args.command));
-    }
-    if let Some(network) = &args.network {
-        set("network", network_section(network, &args.ip));
-    }
-    if !args.expose.is_empty() || !args.host.is_empty() {
-        set("ingress", ingress_rules(&args));
-    }
     let shared = args
         .volume
         .iter()
         .filter_map(|it| if let LaunchVolume::Shared(mount) = it { Some(mount) } else { None });
-    let volumes: Vec<_> = shared.chain(&args.directory).collect();
-    if !volumes.is_empty() {
-        set("volumes", json!(volumes));
-    }
-    if !args.device.is_empty() {
-        set("devices", json!(args.device));
-    }
-    if !args.secret.is_empty() {
-        set("secrets", json!(args.secret));
-    }
-    let is_isolated = args.template.is_isolated();
-    if let Some(resources) = resources(&args) {
-        set("resources", resources);
-    }
-    let pairs = |pairs: Vec<(String, String)>| {
-        Value::Object(pairs.into_iter().map(|(key, value)| (key, json!(value))).collect())
-    };
-    if !args.env.is_empty() {
-        set("env", pairs(args.env));
-    }
-    match (args.health_port, args.health_path) {
-        (Some(port), Some(path)) => set("health", json!({"http": {"port": port, "path": path}})),
+    let health = args.health_port.map(|port| match &args.health_path {
+        Some(path) => json!({"http": {"port": port, "path": path}}),
         // Without a network, a container has no address for a connection.
-        (Some(port), None) if is_isolated && args.network.is_none() => {
-            set("health", json!({"listen": {"port": port}}));
+        None if args.template.is_isolated() && args.network.is_none() => {
+            json!({"listen": {"port": port}})
         }
-        (Some(port), None) => set("health", json!({"tcp": {"port": port}})),
-        (None, _) => (),
-    }
-    if let Some(policy) = args.policy {
+        None => json!({"tcp": {"port": port}}),
+    });
+    let spec = section([
+        ("template", json!(args.template)),
+        ("command", json!(args.command)),
+        ("network", json!(args.network.as_ref().map(|it| network_section(it, &args.ip)))),
+        ("ingress", ingress_rules(&args)),
+        ("volumes", json!(Vec::from_iter(shared.chain(&args.directory)))),
+        ("devices", json!(args.device)),
+        ("secrets", json!(args.secret)),
+        ("resources", resources(&args)),
+        ("env", Value::from_iter(args.env)),
+        ("health", json!(health)),
         // The API calls the key `protect`.
-        set("protect", json!(policy));
-    }
-    if args.stopped {
-        set("running", json!(false));
-    }
-    let mut metadata = json!({"name": name});
-    if let Some(metadata) = metadata.as_object_mut()
-        && !args.label.is_empty()
-    {
-        metadata.insert("labels".to_owned(), pairs(args.label));
-    }
+        ("protect", json!(args.policy)),
+        ("running", json!(args.stopped.then_some(false))),
+    ]);
+    let metadata = section([("name", json!(name)), ("labels", Value::from_iter(args.label))]);
     json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": metadata, "spec": spec})
 }
 
-/// Returns the section `resources` of a manifest, if it has any key.
-fn resources(args: &LaunchArgs) -> Option<Value> {
+/// Returns a section of a manifest, without the keys whose values are missing or empty.
+fn section(keys: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+    let unset = [Value::Null, json!([]), json!({})];
+    keys.into_iter().filter(|(_, value)| !unset.contains(value)).collect()
+}
+
+/// Returns the section `resources` of a manifest.
+fn resources(args: &LaunchArgs) -> Value {
     let is_isolated = args.template.is_isolated();
-    let sizes = [
-        ("cpu", args.cpu.or(is_isolated.then_some(SYSTEM_CPU)).map(|cpu| json!(cpu))),
-        ("memory", args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)).map(|size| json!(size))),
-        ("disk", args.disk.map(|size| json!(size))),
-        ("ids", args.ids.map(|ids| json!(ids))),
-    ];
-    let set: Map<_, _> =
-        sizes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
-    (!set.is_empty()).then_some(Value::Object(set))
+    section([
+        ("cpu", json!(args.cpu.or(is_isolated.then_some(SYSTEM_CPU)))),
+        ("memory", json!(args.memory.or(is_isolated.then_some(SYSTEM_MEMORY)))),
+        ("disk", json!(args.disk)),
+        ("ids", json!(args.ids)),
+    ])
 }
 
 /// Returns the section `network` of a manifest.
 fn network_section(network: &Name, addresses: &[IpAddr]) -> Value {
-    let mut wish = Map::from_iter([("name".to_owned(), json!(network))]);
-    for address in addresses {
-        wish.insert(address_key(*address).to_owned(), json!(address));
-    }
-    Value::Object(wish)
+    let addresses = addresses.iter().map(|address| (address_key(*address), json!(address)));
+    [("name", json!(network))].into_iter().chain(addresses).collect()
 }
 
 /// Returns the key with which this section requests an address.
