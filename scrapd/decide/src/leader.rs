@@ -49,8 +49,8 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
         return plan;
     }
     let view = PlannerInput { cluster, observed, now };
-    plan.commands.extend(lease::finish_timing_change(cluster, observed, now));
-    lease::plan_fencing(cluster, observed, now, &mut plan);
+    plan.commands.extend(lease::finish_timing_change(view));
+    lease::plan_fencing(view, &mut plan);
     plan.commands.extend(crate::facts::availability::backdate_outages(cluster, observed));
     power_fencing::decide(view, &mut plan);
     arming::decide(view, &mut plan);

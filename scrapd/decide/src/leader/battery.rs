@@ -59,7 +59,7 @@ fn plan_drain(view: PlannerInput<'_>, node: &Node) -> Option<Command> {
     // While grains are suspended, power has just returned, and this node is about to report that, too.
     let is_urgent = node.battery?.low && next_order_to_resume(view.cluster).is_none();
     let grace = if is_urgent { GRACE_WHEN_LOW } else { GRACE };
-    let alone = view.observed.elapsed(TimerKey::AloneOnBattery(node.id), view.now.boot);
+    let alone = view.elapsed(TimerKey::AloneOnBattery(node.id));
     // An operator may have cancelled the drain.
     let begins = alone >= grace && node.drain.is_none() && operation.is_none();
     let work = Work::Drain { node: node.id };
@@ -109,12 +109,12 @@ fn may_still_run(view: PlannerInput<'_>, grain: &Grain) -> bool {
 /// Resumes the suspended grains with the highest `stop.order`, when those before them have started.
 fn plan_return(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     let Some(order) = next_order_to_resume(view.cluster) else { return };
-    let elapsed = |key| view.observed.elapsed(key, view.now.boot);
     let mut starting = view.cluster.grains.values().filter(|grain| {
         grain.spec.stop.order > order && grain.should_run() && grain.started.is_none()
     });
-    let first = starting.next().filter(|_| elapsed(TimerKey::NextToResume(order)) < STARTS_WITHIN);
-    let left = OWNER_RETURNS_WITHIN.ms().saturating_sub(elapsed(TimerKey::PowerBack).ms());
+    let first =
+        starting.next().filter(|_| view.elapsed(TimerKey::NextToResume(order)) < STARTS_WITHIN);
+    let left = OWNER_RETURNS_WITHIN.ms().saturating_sub(view.elapsed(TimerKey::PowerBack).ms());
     for grain in view.cluster.grains.values().filter(|grain| grain.suspended.is_some()) {
         let owner = view.cluster.owner_of(grain);
         let absent = owner.filter(|owner| !is_on_mains(owner) && left > 0);

@@ -179,6 +179,6 @@ pub(crate) fn undo(view: PlannerInput<'_>, node: NodeId) -> Option<Command> {
 /// Undoes the drain of a node that has stopped losing its lease.
 pub(crate) fn undo_if_stable(view: PlannerInput<'_>, node: &Node) -> Option<Command> {
     node.flapping_drain()?;
-    let online = view.observed.elapsed(TimerKey::Online(node.id, node.boot?), view.now.boot);
+    let online = view.elapsed(TimerKey::Online(node.id, node.boot?));
     undo(view, node.id).filter(|_| online >= STABLE_AFTER)
 }

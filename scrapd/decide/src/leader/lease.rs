@@ -15,12 +15,12 @@
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::node::RenewalStatus;
-use scrap_schema::time::{Now, Timestamp};
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 pub use crate::facts::host::{Lease, LeaseHolder};
 use crate::facts::observed::{Observed, TimerKey};
-use crate::leader::plan::{BlockedReason, ClusterPlan, Subject};
+use crate::leader::plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{Cluster, Liveness, Node};
 use crate::state::rules::too_many_nodes_silent;
@@ -79,42 +79,27 @@ pub fn attested(cluster: &Cluster, node: NodeId, boot: BootId, seal: &str) -> Op
 }
 
 /// Plans the next step for every unresponsive node: suspicion, countdown, fence.
-pub(crate) fn plan_fencing(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
-    plan: &mut ClusterPlan,
-) {
-    for node in cluster.nodes.values() {
+pub(crate) fn plan_fencing(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
+    for node in view.cluster.nodes.values() {
         if let Some(boot) = node.boot {
-            plan_node_fencing(cluster, node, boot, observed, now, plan);
+            plan_node_fencing(view, node, boot, plan);
         }
     }
-    if let Some(silent) = too_many_nodes_silent(cluster) {
+    if let Some(silent) = too_many_nodes_silent(view.cluster) {
         plan.wait(Subject::Cluster, BlockedReason::TooManyNodesSilent { silent });
     }
 }
 
 /// Completes a change of the lease timeouts when nothing can run under an old lease any more.
-pub(crate) fn finish_timing_change(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
-) -> Option<Command> {
-    let began = cluster.timing_change()?.began;
-    let waited = observed.elapsed(TimerKey::TimingChange(began), now.boot);
-    (waited >= cluster.timing().fenced_after() && cluster.offline_member().is_none())
+pub(crate) fn finish_timing_change(view: PlannerInput<'_>) -> Option<Command> {
+    let began = view.cluster.timing_change()?.began;
+    let waited = view.elapsed(TimerKey::TimingChange(began));
+    (waited >= view.cluster.timing().fenced_after() && view.cluster.offline_member().is_none())
         .then_some(Command::FinishTimingChange { began })
 }
 
-fn plan_node_fencing(
-    cluster: &Cluster,
-    node: &Node,
-    boot: BootId,
-    observed: &Observed,
-    now: Now,
-    plan: &mut ClusterPlan,
-) {
+fn plan_node_fencing(view: PlannerInput<'_>, node: &Node, boot: BootId, plan: &mut ClusterPlan) {
+    let PlannerInput { cluster, observed, now } = view;
     let timing = cluster.timing();
     match node.liveness {
         Liveness::Online => {
@@ -128,7 +113,7 @@ fn plan_node_fencing(
                 let newest = |wall: Timestamp| if granted_before { wall } else { wall.max(began) };
                 // Without a renewal of this registration, the last grant was before it or before this leader began.
                 let unreported = || {
-                    let registered = observed.elapsed(TimerKey::Online(node.id, boot), now.boot);
+                    let registered = view.elapsed(TimerKey::Online(node.id, boot));
                     now.wall.min(began.max(now.wall - registered) + CLOCKS_DIFFER_BY)
                 };
                 let last_contact = report.map_or_else(unreported, |report| newest(report.wall));
@@ -139,19 +124,13 @@ fn plan_node_fencing(
             plan.commands.push(Command::FenceNode { node: node.id, boot });
         }
         Liveness::Suspect { ticks, last_contact } => {
-            let ticked = observed.elapsed(TimerKey::Tick(node.id, ticks), now.boot) >= timing.tick
+            let ticked = view.elapsed(TimerKey::Tick(node.id, ticks)) >= timing.tick
                 || mutant::is(Mutant::CountsAtOnce);
-            match (ticked, ticks < timing.ticks) {
-                (true, true) => {
-                    let tick = ticks.saturating_add(1);
-                    plan.commands.push(Command::AdvanceFenceCountdown {
-                        node: node.id,
-                        boot,
-                        tick,
-                    });
-                }
-                (_, false) => plan.commands.push(Command::FenceNode { node: node.id, boot }),
-                (false, true) => (),
+            if ticks >= timing.ticks {
+                plan.commands.push(Command::FenceNode { node: node.id, boot });
+            } else if ticked {
+                let tick = ticks.saturating_add(1);
+                plan.commands.push(Command::AdvanceFenceCountdown { node: node.id, boot, tick });
             }
             let renewed_until = observed.renewed_before_cold_start(cluster, node.id);
             let is_earlier = renewed_until.is_some_and(|until| until < last_contact);

@@ -273,10 +273,10 @@ fn pre_copy(view: PlannerInput<'_>, grain: &Grain, to: NodeId, operation: Operat
     let copy = view.observed.copy(grain, to);
     let lag = view.observed.lag_by_owner(grain, to, view.now);
     let begun = TimerKey::PreCopy(grain.id);
-    let long_enough = view.observed.elapsed(begun, view.now.boot) >= PRE_COPY_MAX;
+    let long_enough = view.elapsed(begun) >= PRE_COPY_MAX;
     // A copy that has received data before can be complete enough although the target receives nothing now.
     let problem = view.observed.transfer_problem(grain, to);
-    let failing = view.observed.elapsed(TimerKey::CopyFails(grain.id), view.now.boot);
+    let failing = view.elapsed(TimerKey::CopyFails(grain.id));
     if let Some(why) = problem.clone().filter(|_| failing >= PRE_COPY_MAX) {
         return Step::Abort(why);
     }
@@ -327,7 +327,7 @@ fn released(
         return Step::Ready;
     }
     let problem = view.observed.transfer_problem(grain, to);
-    let failing = view.observed.elapsed(TimerKey::CopyFails(grain.id), view.now.boot);
+    let failing = view.elapsed(TimerKey::CopyFails(grain.id));
     let fails = problem.filter(|_| failing >= START_WITHIN);
     if let Some(why) = obstacle(view, grain, to, operation).or(fails) {
         return Step::Abort(why);
@@ -346,13 +346,13 @@ fn finish_migration(
     plan: &mut ClusterPlan,
 ) {
     let end = Command::EndMigration { grain: lead.id, epoch: lead.epoch, operation };
-    let report = |it: &Grain| view.observed.report(it.owner?, it.id);
     let is_promoted = |it: &Grain| {
-        let data = report(it).and_then(|report| report.data.as_ref());
+        let data = view.owner_report(it).and_then(|report| report.data.as_ref());
         data.is_some_and(|data| data.owner && data.epoch == it.epoch)
     };
-    let has_failed =
-        |it: &Grain| is_promoted(it) && report(it).is_some_and(|it| it.migration.start_failed);
+    let has_failed = |it: &Grain| {
+        is_promoted(it) && view.owner_report(it).is_some_and(|it| it.migration.start_failed)
+    };
     let pending = all
         .iter()
         .copied()
@@ -380,8 +380,7 @@ fn finish_migration(
     // The owner can have restarted in the meantime.
     let boot = view.cluster.nodes.get(&owner).and_then(|node| node.boot);
     let timers = [Some(TimerKey::Starting(id)), boot.map(|boot| TimerKey::Online(owner, boot))];
-    let mut waited =
-        timers.into_iter().flatten().map(|it| view.observed.elapsed(it, view.now.boot));
+    let mut waited = timers.into_iter().flatten().map(|it| view.elapsed(it));
     let too_long = waited.all(|waited| waited >= wait_limit);
     if too_long || start_failed {
         // A grain goes back once. If it answers on neither node it stays there, and its owner continues to start it. A

@@ -233,7 +233,7 @@ pub(crate) fn fail_without_place(
         | Work::Discard { .. } => false,
     };
     let phase = operation.phases.last()?.phase;
-    let waited = view.observed.elapsed(TimerKey::Phase(operation.id, phase), view.now.boot);
+    let waited = view.elapsed(TimerKey::Phase(operation.id, phase));
     if !waits || waited < PLACE_WITHIN {
         return None;
     }
@@ -323,7 +323,7 @@ fn missing_template(view: PlannerInput<'_>, grain: &Grain, owner: &str) -> Optio
 /// Returns the reason to wait if a grain has not received its backup yet.
 fn loading_backup(view: PlannerInput<'_>, grain: &Grain, owner: &str) -> Option<BlockedReason> {
     let source = awaited_backup(grain)?;
-    let report = grain.owner.and_then(|owner| view.observed.report(owner, grain.id));
+    let report = view.owner_report(grain);
     let (owner, done) = (owner.to_owned(), report.and_then(|report| report.restored));
     Some(match report.and_then(|report| report.problem.clone()).filter(|_| done.is_none()) {
         Some(problem) => BlockedReason::Starting { owner, problem: Some(problem) },
@@ -372,7 +372,7 @@ pub(crate) fn is_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
 
 /// Returns the result of a stop. The owner reports whether it had to kill the grain.
 fn stop_result(view: PlannerInput<'_>, grain: &Grain) -> Summary {
-    let report = grain.owner.and_then(|owner| view.observed.report(owner, grain.id));
+    let report = view.owner_report(grain);
     let name = &grain.name;
     if !report.is_some_and(|report| report.killed) {
         return Summary { message: format!("grain {name} is stopped"), ..Summary::default() };

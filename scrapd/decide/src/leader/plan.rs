@@ -8,10 +8,12 @@
 use scrap_schema::command::Command;
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::{BootId, Name, NodeId};
+use scrap_schema::node::GrainReport;
 use scrap_schema::time::Now;
+use scrap_schema::unit::Span;
 
-use crate::facts::observed::Observed;
-use crate::state::cluster::Cluster;
+use crate::facts::observed::{Observed, TimerKey};
+use crate::state::cluster::{Cluster, Grain};
 
 mod blocked;
 mod hints;
@@ -58,7 +60,15 @@ pub(crate) struct PlannerInput<'a> {
     pub(crate) now: Now,
 }
 
-impl PlannerInput<'_> {
+impl<'a> PlannerInput<'a> {
+    pub(crate) fn elapsed(self, key: TimerKey) -> Span {
+        self.observed.elapsed(key, self.now.boot)
+    }
+
+    pub(crate) fn owner_report(self, grain: &Grain) -> Option<&'a GrainReport> {
+        self.observed.report(grain.owner?, grain.id)
+    }
+
     pub(crate) fn is_online(self, node: NodeId) -> bool {
         self.cluster.is_online(node)
     }

@@ -14,7 +14,7 @@ use crate::leader::plan::{ClusterPlan, PlannerInput};
 /// Adds a command for each grain with an adjustment that has been needed for long enough.
 pub(crate) fn decide(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     let mut due = view.observed.adjustments(view.cluster);
-    due.retain(|it| view.observed.elapsed(it.timer(), view.now.boot) >= delay(*it));
+    due.retain(|it| view.elapsed(it.timer()) >= delay(*it));
     for adjustments in due.chunk_by(|one, next| one.grain == next.grain) {
         let grain = adjustments.first().and_then(|it| view.cluster.grains.get(&it.grain));
         let Some(grain) = grain else { continue };

@@ -75,7 +75,7 @@ fn before_trial(
     pending: &PendingUpdate,
 ) -> Result<UpdateStep, BlockedReason> {
     let (operation, name) = (update.id, |node| view.cluster.node_name(node));
-    let waited = |phase| view.observed.elapsed(TimerKey::Phase(operation, phase), view.now.boot);
+    let waited = |phase| view.elapsed(TimerKey::Phase(operation, phase));
     let copies: Vec<NodeId> = grain.each_receiver().filter(|node| view.is_online(*node)).collect();
     let owner = view.cluster.owner_name(grain);
     match &pending.before {

@@ -164,7 +164,7 @@ fn pending_newer_copy(
     loads: &Loads,
 ) -> Option<NodeId> {
     let timing = view.cluster.timing();
-    let waited = view.observed.elapsed(TimerKey::Ownerless(grain.id), view.now.boot);
+    let waited = view.elapsed(TimerKey::Ownerless(grain.id));
     // This time includes the countdown, unless the owner has shut down cleanly.
     let countdown = timing.tick.ms().saturating_mul(timing.ticks.into());
     if waited.ms() >= countdown.saturating_add(NEWER_COPY_GRACE.ms()) {
@@ -213,7 +213,7 @@ pub(super) fn order(snapshot: &Snapshot) -> (Epoch, u64) {
 
 /// Returns whether every reachable standby has sent its complete report to this leader, or has had time to do so.
 fn all_copies_reported(view: PlannerInput<'_>, grain: &Grain) -> bool {
-    let ownerless = view.observed.elapsed(TimerKey::Ownerless(grain.id), view.now.boot);
+    let ownerless = view.elapsed(TimerKey::Ownerless(grain.id));
     let mut standbys = grain.standbys.iter().filter(|node| view.is_online(**node));
     // An owner that shuts down cleanly sends its last snapshots shortly before, so earlier reports of the copies are
     // outdated.
@@ -237,11 +237,8 @@ fn awaits_node(view: PlannerInput<'_>, grain: &Grain, to: Option<NodeId>) -> boo
     let others = view.cluster.nodes.values().filter(|node| Some(node.id) != grain.owner);
     let mut possible = others.filter(|node| to.is_none_or(|to| to == node.id));
     possible.any(|node| {
-        let is_new = view.is_online(node.id)
-            && node.boot.is_some_and(|boot| {
-                let started = TimerKey::Online(node.id, boot);
-                view.observed.elapsed(started, view.now.boot) < NEWER_COPY_GRACE
-            });
+        let is_recent = |boot| view.elapsed(TimerKey::Online(node.id, boot)) < NEWER_COPY_GRACE;
+        let is_new = view.is_online(node.id) && node.boot.is_some_and(is_recent);
         let reported = view.observed.has_full_report(node.id);
         let data = view.observed.data(node.id, grain.id);
         is_new && (!reported || data.is_some_and(|data| data.owner))

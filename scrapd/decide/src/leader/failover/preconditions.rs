@@ -29,29 +29,35 @@ pub(super) fn failover_preconditions(
     let Some(node) = view.cluster.nodes.get(&owner) else {
         return Err(BlockedReason::NoCopy { owner: name });
     };
+    let is_automatic = requested_failover(view, grain).is_none();
     let disarmed =
         view.cluster.disarmed(Some(owner)).is_some() && !mutant::is(Mutant::GivesDisarmed);
-    if disarmed && requested_failover(view, grain).is_none() {
+    if disarmed && is_automatic {
         return Err(BlockedReason::Disarmed { owner: name });
     }
+    let takes = mutant::is(Mutant::TakesUnarmed);
+    let needs_request = match view.cluster.policy_of(grain).failover.mode {
+        FailoverMode::Manual => is_automatic && !takes,
+        FailoverMode::Auto => false,
+    };
+    let silent = too_many_nodes_silent(view.cluster).filter(|_| is_automatic);
     if grain.epoch_rejection == EpochRejection::Confirmed {
-        if let Some(silent) = too_many_nodes_silent(view.cluster)
-            .filter(|_| requested_failover(view, grain).is_none())
-        {
+        if let Some(silent) = silent {
             return Err(BlockedReason::TooManyNodesSilent { silent });
+        }
+        if needs_request {
+            return Err(BlockedReason::ManualPolicy { owner: name });
         }
         // The owner can have written in this epoch, and then lost the data.
         let rejected = grain.epoch_history.last().and_then(|last| last.rejected.as_ref());
         let until = rejected.map_or(view.now.wall, |rejected| rejected.at);
         let failover = grain.last_failover.as_ref().filter(|it| it.epoch == grain.epoch);
         let pause = failover.and_then(|it| Some((it.loss.as_ref()?.until, it.at)));
-        let written = LastWrite { until, last_contact: None, is_exact: false, pause };
-        return by_policy(view, grain, name, written);
+        return Ok(LastWrite { until, last_contact: None, is_exact: false, pause });
     }
     if !node.liveness.is_surely_stopped() {
         return Err(BlockedReason::OwnerSilent { owner: name });
     }
-    let takes = mutant::is(Mutant::TakesUnarmed);
     let is_confirmed = match may_have_run_alone(view, node) {
         true => is_owner_confirmed_off(view.cluster, grain),
         false => is_owner_confirmed_stopped(view.cluster, grain),
@@ -59,8 +65,14 @@ pub(super) fn failover_preconditions(
     if !view.cluster.is_armed(grain) && !is_confirmed && !takes {
         return Err(BlockedReason::NeedsOperatorConfirmation { owner: name });
     }
-    let written = by_policy(view, grain, name.clone(), last_possible_write(view, grain, node))?;
-    if requested_failover(view, grain).is_some() {
+    if needs_request {
+        return Err(BlockedReason::ManualPolicy { owner: name });
+    }
+    if let Some(silent) = silent {
+        return Err(BlockedReason::TooManyNodesSilent { silent });
+    }
+    let written = last_possible_write(view, grain, node);
+    if !is_automatic {
         return Ok(written);
     }
     if let Some(left) = remaining_cold_start_grace(view, node)
@@ -84,28 +96,6 @@ pub(super) fn requested_failover<'a>(
     Some((operation, *to, *accept_loss))
 }
 
-/// Returns `written` if an operator requested the failover, or if the policy and the number of unresponsive nodes
-/// permit an automatic one.
-fn by_policy(
-    view: PlannerInput<'_>,
-    grain: &Grain,
-    owner: String,
-    written: LastWrite,
-) -> Result<LastWrite, BlockedReason> {
-    if requested_failover(view, grain).is_some() {
-        return Ok(written);
-    }
-    match view.cluster.policy_of(grain).failover.mode {
-        FailoverMode::Manual if mutant::is(Mutant::TakesUnarmed) => (),
-        FailoverMode::Manual => return Err(BlockedReason::ManualPolicy { owner }),
-        FailoverMode::Auto => (),
-    }
-    match too_many_nodes_silent(view.cluster) {
-        Some(silent) => Err(BlockedReason::TooManyNodesSilent { silent }),
-        None => Ok(written),
-    }
-}
-
 /// Returns how much longer the cluster waits for an owner that is not back after all nodes were off; `None`: it does
 /// not wait. The owner has the newest data, and a copy lacks the last writes.
 pub(crate) fn remaining_cold_start_grace(view: PlannerInput<'_>, owner: &Node) -> Option<Span> {
@@ -114,7 +104,7 @@ pub(crate) fn remaining_cold_start_grace(view: PlannerInput<'_>, owner: &Node) -
     if owner.off.is_some() {
         return None;
     }
-    let by_mark = view.observed.elapsed(TimerKey::Awaited(owner.id), view.now.boot);
+    let by_mark = view.elapsed(TimerKey::Awaited(owner.id));
     // The wall clock only counts for the time before this leader. After a power failure it can be set at any moment.
     let leader = view.observed;
     let before = leader.since_wall.since(since);
@@ -142,7 +132,7 @@ pub(crate) fn remaining_failover_delay(
     let Some(last_contact) = owner.liveness.last_contact() else { return Some(after) };
     // The wall clock continues through a change of leader. This leader's boot clock counts if it gives a longer time.
     let by_wall = view.now.wall.since(last_contact);
-    let by_mark = view.observed.elapsed(TimerKey::Ownerless(grain.id), view.now.boot);
+    let by_mark = view.elapsed(TimerKey::Ownerless(grain.id));
     // An owner that has sent a renewal since then is about to register. Perhaps only this leader was cut off. The
     // additional time is limited, because the owner may send renewals and never register.
     let spoke = view.observed.nodes.get(&owner.id).filter(|report| Some(report.boot) == owner.boot);

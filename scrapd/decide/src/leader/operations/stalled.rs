@@ -65,7 +65,7 @@ fn advances_operation(command: &Command, of: scrap_schema::id::OperationId) -> b
 fn is_long(view: PlannerInput<'_>, operation: &Operation) -> bool {
     let Some(last) = operation.phases.last() else { return false };
     let mark = TimerKey::Phase(operation.id, last.phase);
-    let by_mark = view.observed.elapsed(mark, view.now.boot);
+    let by_mark = view.elapsed(mark);
     view.now.wall.since(last.began).max(by_mark) >= STALLED_AFTER
 }
 
@@ -74,7 +74,7 @@ fn is_long(view: PlannerInput<'_>, operation: &Operation) -> bool {
 fn is_transferring(view: PlannerInput<'_>, operation: &Operation) -> bool {
     let mut grains = view.cluster.grains.values().filter(|it| it.operation == Some(operation.id));
     grains.any(|grain| {
-        let report = grain.owner.and_then(|owner| view.observed.report(owner, grain.id));
+        let report = view.owner_report(grain);
         if report.is_some_and(|report| report.restored.is_some()) {
             return true;
         }
