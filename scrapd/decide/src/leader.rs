@@ -120,15 +120,14 @@ fn plan_stable_grain(
         return;
     }
     follow_mounts::begin(view, grain, loads, plan);
-    let name = || view.cluster.node_name(owner);
     if let Some(health_error) = &grain.health_error
         && grain.maintenance.is_none()
         && grain.should_run()
     {
-        let why = health_error.why.clone();
-        plan.wait(Subject::Grain(grain.id), BlockedReason::Unhealthy { owner: name(), why });
+        let (owner, why) = (view.cluster.node_name(owner), health_error.why.clone());
+        plan.wait(Subject::Grain(grain.id), BlockedReason::Unhealthy { owner, why });
     } else if grain.should_run() && (grain.started.is_none() || is_held_back(view, grain, owner)) {
-        plan.wait(Subject::Grain(grain.id), operations::starting(view, grain, name()));
+        plan.wait(Subject::Grain(grain.id), operations::starting(view, grain));
     }
     copies::choose_standbys(view, grain, loads, plan);
     copies::keep_sync_copy(grain, plan);

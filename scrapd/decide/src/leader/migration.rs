@@ -12,12 +12,12 @@
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{NodeId, OperationId};
 use scrap_schema::node::CopyReport;
-use scrap_schema::operation::{Operation, Summary, Work};
+use scrap_schema::operation::{Summary, Work};
 use scrap_schema::snapshot::Snapshot;
 use scrap_schema::unit::{Bytes, Span};
 
 use crate::facts::observed::TimerKey;
-use crate::leader::operations::{start_failure, starting};
+use crate::leader::operations::{start_failure, starting, succeed};
 use crate::leader::plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::leader::{failover, orphans};
 use crate::mutant::{self, Mutant};
@@ -46,52 +46,37 @@ pub(crate) fn begin(
     loads: &mut Loads,
     plan: &mut ClusterPlan,
 ) -> bool {
-    let Some((operation, to)) = requested_migration(view, grain) else { return false };
-    let give_up = |plan: &mut ClusterPlan, cancelled: bool, message: String| {
-        plan.commands.push(orphans::give_up(operation.id, cancelled, message));
-    };
-    if operation.cancel_requested {
-        give_up(plan, true, "nothing was changed".to_owned());
-        return true;
-    }
-    if to.is_some() && to == grain.owner {
-        let owner = view.cluster.owner_name(grain);
+    let running = view.cluster.operation_of(grain).filter(|it| !it.state.is_final());
+    let Some(operation) = running else { return false };
+    let Work::Migrate { to, .. } = operation.work else { return false };
+    let owner = view.cluster.owner_name(grain);
+    let fail = |message| orphans::give_up(operation.id, false, message);
+    let command = if operation.cancel_requested {
+        orphans::give_up(operation.id, true, "nothing was changed".to_owned())
+    } else if to.is_some() && to == grain.owner {
         let message = format!("grain {} is on node {owner} already", grain.name);
-        let summary = Summary { message, ..Summary::default() };
-        let (operation, failed, cancelled) = (operation.id, false, false);
-        plan.commands.push(Command::FinishOperation { operation, failed, cancelled, summary });
-        return true;
-    }
-    if let Some(owner) = grain.owner.filter(|_| view.observed.has_lost_data(grain)) {
-        let owner = view.cluster.node_name(owner);
-        give_up(plan, false, format!("its data is missing on node {owner}"));
-        return true;
-    }
-    if let Some(member) = busy_member(view, grain) {
-        give_up(
-            plan,
-            false,
-            format!("{} has to move with it, and is busy or not online", member.title()),
-        );
-        return true;
-    }
-    match target(view, grain, to, loads) {
-        Ok(to) => {
-            view.cluster.moved_with(grain).iter().for_each(|it| loads.will_run(to, it));
-            let (grain, epoch, operation) = (grain.id, grain.epoch, operation.id);
-            plan.commands.push(Command::BeginMigration { grain, epoch, operation, to });
+        succeed(operation.id, Summary { message, ..Summary::default() })
+    } else if view.observed.has_lost_data(grain) {
+        fail(format!("its data is missing on node {owner}"))
+    } else if let Some(member) = busy_member(view, grain) {
+        fail(format!("{} has to move with it, and is busy or not online", member.title()))
+    } else {
+        match target(view, grain, to, loads) {
+            Ok(to) => {
+                view.cluster.moved_with(grain).iter().for_each(|it| loads.will_run(to, it));
+                let (grain, epoch, operation) = (grain.id, grain.epoch, operation.id);
+                Command::BeginMigration { grain, epoch, operation, to }
+            }
+            Err(refusals) if to.is_some() => fail(format!("it cannot move there: {refusals}")),
+            Err(refusals) => {
+                let reason = BlockedReason::NoPlace { refusals };
+                plan.wait(Subject::Grain(grain.id), reason.clone());
+                plan.wait(Subject::Operation(operation.id), reason);
+                return true;
+            }
         }
-        Err(refusals) if to.is_some() => {
-            give_up(plan, false, format!("it cannot move there: {refusals}"))
-        }
-        Err(refusals) => {
-            plan.wait(
-                Subject::Grain(grain.id),
-                BlockedReason::NoPlace { refusals: refusals.clone() },
-            );
-            plan.wait(Subject::Operation(operation.id), BlockedReason::NoPlace { refusals });
-        }
-    }
+    };
+    plan.commands.push(command);
     true
 }
 
@@ -102,15 +87,6 @@ pub(crate) fn busy_member<'a>(view: PlannerInput<'a>, grain: &'a Grain) -> Optio
             |owner| view.is_online(owner) && it.has_dataset && is_free_to_move(view.cluster, it);
         it.id != grain.id && !it.owner.is_none_or(is_ready)
     })
-}
-
-fn requested_migration<'a>(
-    view: PlannerInput<'a>,
-    grain: &Grain,
-) -> Option<(&'a Operation, Option<NodeId>)> {
-    let operation = view.cluster.operation_of(grain)?;
-    let Work::Migrate { to, .. } = &operation.work else { return None };
-    (!operation.state.is_final()).then_some((operation, *to))
 }
 
 /// Returns the requested node if it can run the grain, or the best node if none was requested. `Err`: what the nodes
@@ -175,12 +151,8 @@ pub(crate) fn step(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPlan
             Step::Waits(reason) => blocked = blocked.or(Some((*member, reason))),
             Step::Abort(why) => {
                 let why = if member.id == id { why } else { format!("{}: {why}", member.title()) };
-                return plan.commands.push(Command::AbortMigration {
-                    grain: id,
-                    epoch,
-                    operation,
-                    why,
-                });
+                let abort = Command::AbortMigration { grain: id, epoch, operation, why };
+                return plan.commands.push(abort);
             }
         }
     }
@@ -401,8 +373,7 @@ fn finish_migration(
         });
         return;
     }
-    let owner = view.cluster.node_name(owner);
-    report_blocked(all, grain, operation, &starting(view, grain, owner), plan);
+    report_blocked(all, grain, operation, &starting(view, grain), plan);
 }
 
 /// Returns whether a grain can go back. A group that has come together stays, as does one that has followed its device.

@@ -8,6 +8,7 @@
 pub(crate) mod stalled;
 
 use scrap_schema::command::Command;
+use scrap_schema::id::OperationId;
 use scrap_schema::operation::{Operation, Summary, Work};
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::{Guid, Purpose};
@@ -16,8 +17,8 @@ use scrap_schema::unit::Span;
 
 use crate::facts::observed::TimerKey;
 use crate::leader::orphans;
-use crate::leader::plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
-use crate::leader::update::{self, Next, unchecked};
+use crate::leader::plan::{BlockedReason, ClusterPlan, Next, PlannerInput, Subject};
+use crate::leader::update::{self, unchecked};
 use crate::placement::{other_system, platform_hint};
 use crate::state::cluster::{DaemonVersion, EpochRejection, Grain, Stage};
 use crate::state::rules::{
@@ -29,17 +30,13 @@ use crate::state::rules::{
 /// leader by then.
 const PLACE_WITHIN: Span = Span::from_secs(5);
 
-/// The result of an operation, or why it waits.
-enum End {
-    Done(Summary),
-    Failed(String),
-    Cancelled(String),
-    Advances(Box<Command>),
-    Waits(Option<BlockedReason>),
+/// Returns the command that ends an operation as succeeded.
+pub(crate) fn succeed(operation: OperationId, summary: Summary) -> Command {
+    Command::FinishOperation { operation, failed: false, cancelled: false, summary }
 }
 
-fn succeeded(message: String) -> End {
-    End::Done(Summary { message, ..Summary::default() })
+fn succeeded(message: String) -> Next {
+    Next::Done(Summary { message, ..Summary::default() })
 }
 
 pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
@@ -47,49 +44,47 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
         let Some(id) = operation.work.grain() else { continue };
         let end = match view.cluster.grains.get(&id) {
             Some(grain) => match orphans::offline_orphan_reason(view, operation) {
-                Some(reason) => End::Waits(Some(reason)),
+                Some(reason) => Next::Waits(reason),
                 None => end(view, operation, grain),
             },
-            None => End::Failed("the grain was removed".to_owned()),
-        };
-        let (failed, cancelled, summary) = match end {
-            End::Done(summary) => (false, false, summary),
-            End::Failed(message) => (true, false, Summary { message, ..Summary::default() }),
-            End::Cancelled(message) => (false, true, Summary { message, ..Summary::default() }),
-            End::Advances(command) => {
-                plan.commands.push(*command);
-                continue;
-            }
-            End::Waits(reason) => {
-                if let Some(reason) = reason {
-                    plan.wait(Subject::Operation(operation.id), reason);
-                }
-                continue;
-            }
+            None => Next::Failed("the grain was removed".to_owned()),
         };
         let operation = operation.id;
-        plan.commands.push(Command::FinishOperation { operation, failed, cancelled, summary });
+        match end {
+            Next::Step(command) => plan.commands.push(*command),
+            Next::Done(summary) => plan.commands.push(succeed(operation, summary)),
+            Next::Failed(message) => {
+                plan.commands.push(orphans::give_up(operation, false, message))
+            }
+            Next::Cancelled(message) => {
+                plan.commands.push(orphans::give_up(operation, true, message))
+            }
+            Next::Waits(reason) => plan.wait(Subject::Operation(operation), reason),
+            Next::Elsewhere => (),
+        }
     }
 }
 
-fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
+fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> Next {
     let owner = view.cluster.owner_name(grain);
-    let waits = |reason: BlockedReason| End::Waits(Some(reason));
     if matches!(operation.work, Work::Update { .. }) {
-        return update_end(view, operation, grain, owner);
+        return update::next(view, operation, grain)
+            .unwrap_or_else(|| Next::Waits(starting(view, grain)));
     }
     let begun = grain.stage != Stage::Stable;
     if matches!(operation.work, Work::Migrate { .. }) && operation.cancel_requested && !begun {
-        return End::Cancelled("nothing was changed".to_owned());
+        return Next::Cancelled("nothing was changed".to_owned());
     }
-    if grain.owner.is_some_and(|owner| !view.is_online(owner)) && !is_failover(operation) {
-        if matches!(operation.work, Work::Stop { .. }) && is_surely_stopped(view, grain) {
+    let is_failover = matches!(operation.work, Work::Failover { .. });
+    if grain.owner.is_some_and(|owner| !view.is_online(owner)) && !is_failover {
+        let is_stopped = !grain.should_run() && is_owner_confirmed_stopped(view.cluster, grain);
+        if matches!(operation.work, Work::Stop { .. }) && is_stopped {
             return succeeded(format!(
                 "grain {} is stopped, because node {owner} is fenced or shut down",
                 grain.name
             ));
         }
-        return waits(BlockedReason::OwnerSilent { owner });
+        return Next::Waits(BlockedReason::OwnerSilent { owner });
     }
     match &operation.work {
         Work::Create { .. } | Work::Clone { .. } | Work::Fork { .. } => {
@@ -99,45 +94,39 @@ fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> End {
                     let state = if grain.is_volume() { "" } else { ", stopped" };
                     succeeded(format!("grain {} is on node {owner}{state}", grain.name))
                 }
-                (true, None) | (false, _) if grain.stage == Stage::Unplaced => End::Waits(None),
+                (true, None) | (false, _) if grain.stage == Stage::Unplaced => Next::Elsewhere,
                 (true, None) | (false, _) if matches!(grain.stage, Stage::Cloning { .. }) => {
-                    waits(BlockedReason::Working { owner })
+                    Next::Waits(BlockedReason::Working { owner })
                 }
-                (true, None) | (false, _) => waits(starting(view, grain, owner)),
+                (true, None) | (false, _) => Next::Waits(starting(view, grain)),
             }
         }
         Work::Start { .. } => start_end(view, grain, owner),
         Work::Stop { .. } => match (grain.should_run(), is_stopped(view, grain)) {
-            (true, _) => End::Failed("it was started again".to_owned()),
-            (false, true) => End::Done(stop_result(view, grain)),
-            (false, false) => waits(BlockedReason::Stopping { owner }),
+            (true, _) => Next::Failed("it was started again".to_owned()),
+            (false, true) => Next::Done(stop_result(view, grain)),
+            (false, false) => Next::Waits(BlockedReason::Stopping { owner }),
         },
         Work::Restart { .. } => match (grain.stage == Stage::Stable, grain.started) {
             (true, Some(_)) => {
                 succeeded(format!("grain {} is running again on node {owner}", grain.name))
             }
-            (true, None) => waits(starting(view, grain, owner)),
-            (false, _) => waits(BlockedReason::Stopping { owner }),
+            (true, None) => Next::Waits(starting(view, grain)),
+            (false, _) => Next::Waits(BlockedReason::Stopping { owner }),
         },
-        Work::Restore { snapshot, .. } => restore_end(view, operation, grain, *snapshot, owner),
-        Work::Failover { .. } => failover_end(view, operation, grain, owner),
-        Work::Snapshot { .. } => waits(BlockedReason::Working { owner }),
+        Work::Restore { snapshot, .. } => restore_end(view, operation, grain, *snapshot),
+        Work::Failover { .. } => failover_end(view, operation, grain),
+        Work::Snapshot { .. } => Next::Waits(BlockedReason::Working { owner }),
         Work::Migrate { .. }
         | Work::Drain { .. }
         | Work::Promote { .. }
         | Work::Discard { .. }
-        | Work::Update { .. } => End::Waits(None),
+        | Work::Update { .. } => Next::Elsewhere,
     }
 }
 
-fn restore_end(
-    view: PlannerInput<'_>,
-    operation: &Operation,
-    grain: &Grain,
-    snapshot: Guid,
-    owner: String,
-) -> End {
-    let waits = |reason| End::Waits(Some(reason));
+fn restore_end(view: PlannerInput<'_>, restore: &Operation, grain: &Grain, snapshot: Guid) -> Next {
+    let owner = view.cluster.owner_name(grain);
     match (grain.stage == Stage::Stable, grain.started.is_some() == grain.should_run()) {
         (true, true) => {
             let source = restored_state(grain, snapshot);
@@ -147,18 +136,18 @@ fn restore_end(
                 " (its child volumes were not restored)"
             };
             let text = format!("grain {} has the data of {source}{children}", grain.name);
-            match is_restore_copied(view, operation, grain) {
-                None => waits(BlockedReason::Working { owner }),
+            match is_restore_copied(view, restore, grain) {
+                None => Next::Waits(BlockedReason::Working { owner }),
                 Some(true) => succeeded(text),
                 Some(false) => succeeded(format!(
                     "{text}, but no synchronous copy has them yet, so a failover would undo this"
                 )),
             }
         }
-        (true, false) => waits(starting(view, grain, owner)),
-        (false, _) => {
-            waits(loading_backup(view, grain, &owner).unwrap_or(BlockedReason::Working { owner }))
-        }
+        (true, false) => Next::Waits(starting(view, grain)),
+        (false, _) => Next::Waits(
+            loading_backup(view, grain, &owner).unwrap_or(BlockedReason::Working { owner }),
+        ),
     }
 }
 
@@ -182,29 +171,18 @@ fn start_text(grain: &Grain, owner: &str) -> String {
     format!("grain {} is running on node {owner}", grain.name)
 }
 
-fn update_end(view: PlannerInput<'_>, update: &Operation, grain: &Grain, owner: String) -> End {
-    match update::next(view, update, grain) {
-        Next::Step(command) => End::Advances(command),
-        Next::Waits(reason) => End::Waits(Some(reason)),
-        Next::Starts => End::Waits(Some(starting(view, grain, owner))),
-        Next::Done(summary) => End::Done(summary),
-        Next::Undone(message) if update.cancel_requested => End::Cancelled(message),
-        Next::Undone(message) => End::Failed(message),
-    }
-}
-
-fn start_end(view: PlannerInput<'_>, grain: &Grain, owner: String) -> End {
+fn start_end(view: PlannerInput<'_>, grain: &Grain, owner: String) -> Next {
     match (grain.should_run(), grain.started) {
-        (false, _) if grain.is_wanted() => End::Waits(Some(BlockedReason::PowerFailure)),
-        (false, _) => End::Failed("it was stopped again".to_owned()),
+        (false, _) if grain.is_wanted() => Next::Waits(BlockedReason::PowerFailure),
+        (false, _) => Next::Failed("it was stopped again".to_owned()),
         // `plan_cluster` reports the reason.
-        (true, _) if grain.stage == Stage::Unplaced => End::Waits(None),
+        (true, _) if grain.stage == Stage::Unplaced => Next::Elsewhere,
         // The grain restarts because of a changed spec.
         (true, Some(_)) if matches!(grain.stage, Stage::Restarting { .. }) => {
-            End::Waits(Some(BlockedReason::Stopping { owner }))
+            Next::Waits(BlockedReason::Stopping { owner })
         }
         (true, Some(_)) if !is_failing(view, grain) => succeeded(start_text(grain, &owner)),
-        (true, _) => End::Waits(Some(starting(view, grain, owner))),
+        (true, _) => Next::Waits(starting(view, grain)),
     }
 }
 
@@ -273,10 +251,11 @@ fn is_failing(view: PlannerInput<'_>, grain: &Grain) -> bool {
 }
 
 /// Returns why a grain does not answer yet, with the problem that its owner reports.
-pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain, owner: String) -> BlockedReason {
+pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain) -> BlockedReason {
     if grain.suspended.is_some() {
         return BlockedReason::PowerFailure;
     }
+    let owner = view.cluster.owner_name(grain);
     let backup = loading_backup(view, grain, &owner);
     if let Some(waits) = backup.or_else(|| missing_template(view, grain, &owner)) {
         return waits;
@@ -353,15 +332,6 @@ fn restored_state(grain: &Grain, guid: Guid) -> String {
     }
 }
 
-fn is_failover(operation: &Operation) -> bool {
-    matches!(operation.work, Work::Failover { .. })
-}
-
-/// Returns whether the grain should not run and is verified to be stopped because its owner is gone.
-fn is_surely_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
-    !grain.should_run() && is_owner_confirmed_stopped(view.cluster, grain)
-}
-
 /// Returns whether the grain is committed as stopped and its owner reports no process of it.
 pub(crate) fn is_stopped(view: PlannerInput<'_>, grain: &Grain) -> bool {
     let Some(owner) = grain.owner else { return true };
@@ -386,12 +356,8 @@ fn stop_result(view: PlannerInput<'_>, grain: &Grain) -> Summary {
     }
 }
 
-fn failover_end(
-    view: PlannerInput<'_>,
-    operation: &Operation,
-    grain: &Grain,
-    owner: String,
-) -> End {
+fn failover_end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> Next {
+    let owner = view.cluster.owner_name(grain);
     // Version 0.1.0 does not record the phase.
     let marks_phase = view.cluster.all_run(DaemonVersion::V0_1_1);
     let record = grain.last_failover.as_ref().filter(|record| match marks_phase {
@@ -406,28 +372,22 @@ fn failover_end(
             for member in view.cluster.group_of(grain).into_iter().filter(|it| it.id != grain.id) {
                 let moved = member.last_failover.as_ref().filter(|it| it.at >= operation.created);
                 let Some(moved) = moved else { continue };
-                message.push_str(&format!(
-                    "; {}: {}",
-                    member.title(),
-                    loss_text(moved.loss.as_ref())
-                ));
-                loss = loss
-                    .iter()
-                    .chain(&moved.loss)
-                    .cloned()
-                    .reduce(|one, other| common_limit(&one, &other));
+                let lost = loss_text(moved.loss.as_ref());
+                message.push_str(&format!("; {}: {lost}", member.title()));
+                let both = loss.into_iter().chain(moved.loss.clone());
+                loss = both.reduce(|one, other| common_limit(&one, &other));
             }
-            End::Done(Summary { message, loss, ..Summary::default() })
+            Next::Done(Summary { message, loss, ..Summary::default() })
         }
-        Some(_) => End::Waits(Some(starting(view, grain, owner))),
-        None if operation.cancel_requested => End::Cancelled("nothing was changed".to_owned()),
+        Some(_) => Next::Waits(starting(view, grain)),
+        None if operation.cancel_requested => Next::Cancelled("nothing was changed".to_owned()),
         None if grain.owner.is_some_and(|owner| view.is_online(owner))
             && grain.epoch_rejection != EpochRejection::Confirmed =>
         {
-            End::Failed(format!("node {owner} is back: no failover is needed"))
+            Next::Failed(format!("node {owner} is back: no failover is needed"))
         }
         // `leader::failover` reports the reason.
-        None => End::Waits(None),
+        None => Next::Elsewhere,
     }
 }
 

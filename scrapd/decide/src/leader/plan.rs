@@ -9,6 +9,7 @@ use scrap_schema::command::Command;
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::{BootId, Name, NodeId};
 use scrap_schema::node::GrainReport;
+use scrap_schema::operation::Summary;
 use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
 
@@ -37,6 +38,17 @@ impl ClusterPlan {
     pub(crate) fn wait(&mut self, subject: Subject, reason: BlockedReason) {
         self.waiting.push(Blocked { subject, reason });
     }
+}
+
+/// The next step of an operation, its result, or why it waits.
+pub(crate) enum Next {
+    Step(Box<Command>),
+    Done(Summary),
+    Failed(String),
+    Cancelled(String),
+    Waits(BlockedReason),
+    /// Another planner advances it, or reports why it waits.
+    Elsewhere,
 }
 
 /// Requests to cut the power of a node now.

@@ -11,7 +11,7 @@ use scrap_schema::operation::{Operation, Phase, Summary};
 use scrap_schema::unit::{Bytes, Span};
 
 use crate::facts::observed::TimerKey;
-use crate::leader::plan::{BlockedReason, PlannerInput};
+use crate::leader::plan::{BlockedReason, Next, PlannerInput};
 use crate::placement::can_run;
 use crate::state::cluster::{Grain, PendingUpdate, Stage};
 use crate::state::rules::{is_undoing, undo_snapshot};
@@ -21,24 +21,15 @@ const PREPARED_WITHIN: Span = Span::from_secs(300);
 /// How long the stopped grain waits for a copy to receive the snapshot.
 const COPIED_WITHIN: Span = Span::from_secs(60);
 
-/// What an update does next.
-pub(crate) enum Next {
-    Step(Box<Command>),
-    Waits(BlockedReason),
-    /// It waits until the grain answers.
-    Starts,
-    Done(Summary),
-    Undone(String),
-}
-
-pub(crate) fn next(view: PlannerInput<'_>, update: &Operation, grain: &Grain) -> Next {
+/// Returns what an update does next. `None`: it waits until the grain answers.
+pub(crate) fn next(view: PlannerInput<'_>, update: &Operation, grain: &Grain) -> Option<Next> {
     let step = |step| {
         Next::Step(Box::new(Command::AdvanceUpdate { grain: grain.id, epoch: grain.epoch, step }))
     };
     let (operation, why) = (update.id, || "it was cancelled".to_owned());
     let owner = view.cluster.owner_name(grain);
     let undo = undo_snapshot(view.cluster, grain).filter(|_| !is_undoing(update));
-    match (&grain.app.pending, undo, update.cancel_requested) {
+    Some(match (&grain.app.pending, undo, update.cancel_requested) {
         (Some(_), _, true) => step(UpdateStep::Abort { operation, why: why() }),
         (None, Some(before), true) => step(UpdateStep::Undo { before, why: why(), seen: None }),
         _ if grain.owner.is_some_and(|it| !view.is_online(it)) => {
@@ -48,24 +39,21 @@ pub(crate) fn next(view: PlannerInput<'_>, update: &Operation, grain: &Grain) ->
             before_trial(view, update, grain, pending).map_or_else(Next::Waits, step)
         }
         (None, ..) if grain.stage != Stage::Stable => Next::Waits(BlockedReason::Working { owner }),
-        (None, ..) if grain.should_run() && grain.started.is_none() => Next::Starts,
+        (None, ..) if grain.should_run() && grain.started.is_none() => return None,
         (None, ..) if is_undoing(update) => {
-            let why = grain
-                .app
-                .undone
-                .as_ref()
-                .and_then(|it| it.why.as_deref())
-                .unwrap_or("it has failed");
+            let why = grain.app.undone.as_ref().and_then(|it| it.why.as_deref());
             let state = match grain.spec.incoming() {
                 Some(_) => {
                     "has not started, and keeps the copied data for the next `apply` or `import`"
                 }
                 None => "has its previous version and data again",
             };
-            Next::Undone(format!("grain {} {state}: {why}", grain.name))
+            let message =
+                format!("grain {} {state}: {}", grain.name, why.unwrap_or("it has failed"));
+            if update.cancel_requested { Next::Cancelled(message) } else { Next::Failed(message) }
         }
         (None, ..) => Next::Done(result(update, grain)),
-    }
+    })
 }
 
 fn before_trial(
