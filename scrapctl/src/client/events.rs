@@ -16,15 +16,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// Time limit for finding another node.
 const RETRY_FOR: Duration = Duration::from_secs(120);
 
-/// Selects the events to follow.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct FollowFilter {
-    /// Only events of this topic.
-    pub(crate) topic: Option<String>,
-    /// Only events of this grain.
-    pub(crate) grain: Option<String>,
-}
-
 /// An item of the stream.
 #[derive(Debug)]
 pub(crate) enum FollowedItem {
@@ -37,9 +28,10 @@ pub(crate) enum FollowedItem {
 /// A stream of events that reconnects automatically.
 pub(crate) struct Follow<'a> {
     client: &'a ApiClient,
-    filter: FollowFilter,
+    /// The request that selects the events.
+    call: ApiCall,
     /// All events up to this index were received.
-    since: Option<u64>,
+    since: u64,
     /// The last event that was returned, by index and place.
     last: Option<(u64, u32)>,
     stream: Option<(reqwest::Response, Parser)>,
@@ -47,10 +39,11 @@ pub(crate) struct Follow<'a> {
 }
 
 impl<'a> Follow<'a> {
-    /// Follows the events after this index, or from now on.
-    pub(crate) fn new(client: &'a ApiClient, filter: FollowFilter, since: Option<u64>) -> Self {
+    /// Follows the events after this index.
+    pub(crate) fn new(client: &'a ApiClient, call: ApiCall, since: u64) -> Self {
         let waiting = std::collections::VecDeque::new();
-        Self { client, filter, since, last: None, stream: None, waiting }
+        let call = call.header("accept", "text/event-stream").with_total_limit(RETRY_FOR);
+        Self { client, call, since, last: None, stream: None, waiting }
     }
 
     /// Returns the next item. Returns an error only if no node can be reached or the request is rejected.
@@ -74,7 +67,7 @@ impl<'a> Follow<'a> {
         // Skip unknown events: a node with a newer version may send them, and they must not end the stream.
         let event = serde_json::from_str::<Event>(&message.data);
         if let Some(index) = message.id.as_ref().and_then(|id| id.parse().ok()) {
-            self.since = Some(index);
+            self.since = index;
         }
         let event = event.ok()?;
         let place = (event.index, event.place);
@@ -87,29 +80,18 @@ impl<'a> Follow<'a> {
     }
 
     async fn connect(&mut self) -> Result<Option<FollowedItem>> {
-        let call = ApiCall::get(&["events"])
-            .header("accept", "text/event-stream")
-            .query_if("topic", self.filter.topic.as_ref())
-            .query_if("grain", self.filter.grain.as_ref())
-            .header_if("last-event-id", self.since)
-            .with_total_limit(RETRY_FOR);
+        let call = self.call.clone().header("last-event-id", self.since.to_string());
         match self.client.open(&call).await {
             Ok(response) => {
                 self.stream = Some((response, Parser::default()));
                 Ok(None)
             }
-            Err(CommandFailure::Problem { problem, server, repeated })
-                if problem.code == Code::Gone =>
+            // Without a newer index, every further attempt would be rejected, too.
+            Err(CommandFailure::Problem { problem, .. })
+                if problem.code == Code::Gone
+                    && let Some(oldest) = problem.oldest.filter(|oldest| *oldest > self.since) =>
             {
-                let Some(oldest) = problem.oldest else {
-                    return Err(CommandFailure::Problem { problem, server, repeated });
-                };
-                let since = self.since.replace(oldest).unwrap_or(0);
-                if since >= oldest {
-                    // Every further attempt would be rejected, too.
-                    return Err(CommandFailure::Problem { problem, server, repeated });
-                }
-                Ok(Some(FollowedItem::Missed(since, oldest)))
+                Ok(Some(FollowedItem::Missed(std::mem::replace(&mut self.since, oldest), oldest)))
             }
             Err(failure) => Err(failure),
         }

@@ -7,7 +7,7 @@ use super::names::GRAIN;
 use super::{Ctx, operation, show};
 use crate::cli::{EventsArgs, ListArgs, Output, Since};
 use crate::client::call::ApiCall;
-use crate::client::events::{Follow, FollowFilter, FollowedItem};
+use crate::client::events::{Follow, FollowedItem};
 use crate::failure::{CommandFailure, Result};
 use crate::render::events;
 
@@ -96,12 +96,10 @@ async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
         None => ctx.client.get::<ClusterView>(&["cluster"]).await?.index,
     };
     operation::update_node_addresses(ctx).await;
-    let filter = FollowFilter {
-        topic: args.topic.map(|topic| topic.to_string()),
-        grain: args.grain.as_ref().map(ToString::to_string),
-    };
+    let call = ApiCall::get(&["events"]).query_if("topic", args.topic);
+    let call = call.query_if("grain", args.grain.as_ref());
     let names: Vec<_> = args.grain.iter().map(|grain| (GRAIN, grain)).collect();
-    let mut follow = Follow::new(&ctx.client, filter, Some(since));
+    let mut follow = Follow::new(&ctx.client, call, since);
     loop {
         let next = tokio::select! {
             next = follow.next() => next,
