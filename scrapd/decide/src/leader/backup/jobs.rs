@@ -34,25 +34,23 @@ enum Step {
 /// Adds at most one command for each target to the plan.
 pub(crate) fn plan_jobs(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     for (name, state) in &view.cluster.targets {
-        let target = || name.clone();
+        let target = name.clone();
         let command = match &state.job {
-            None if must_yield(view.cluster, view.now.wall) => None,
-            None => next_job(view.cluster, name, view.now.wall)
-                .map(|job| BackupCommand::BeginJob { target: target(), job }),
-            Some(running @ Job { id: job, .. }) => match step(view, name, state, running) {
-                Step::Wait => None,
-                Step::Assign(node) => {
-                    Some(BackupCommand::AssignJob { target: target(), job: *job, node })
-                }
-                Step::End => {
-                    Some(BackupCommand::EndJob { target: target(), job: *job, error: None })
-                }
+            None if must_yield(view.cluster, view.now.wall) => continue,
+            None => match next_job(view.cluster, name, view.now.wall) {
+                Some(job) => BackupCommand::BeginJob { target, job },
+                None => continue,
+            },
+            Some(job) => match step(view, name, state, job) {
+                Step::Wait => continue,
+                Step::Assign(node) => BackupCommand::AssignJob { target, job: job.id, node },
+                Step::End => BackupCommand::EndJob { target, job: job.id, error: None },
                 Step::Fail(error) => {
-                    Some(BackupCommand::EndJob { target: target(), job: *job, error: Some(error) })
+                    BackupCommand::EndJob { target, job: job.id, error: Some(error) }
                 }
             },
         };
-        plan.commands.extend(command.map(Into::into));
+        plan.commands.push(command.into());
     }
 }
 

@@ -27,10 +27,8 @@ pub(crate) fn choose_all<'a>(
     let lost = lost_members(view, grain);
     let mut alone = Vec::new();
     for (member, owner) in &lost {
-        alone.push((
-            *member,
-            choose(view, member, *owner, loads).map_err(|it| explain((member, it)))?,
-        ));
+        let copy = choose(view, member, *owner, loads).map_err(|it| explain((member, it)))?;
+        alone.push((*member, copy));
     }
     let on = |member: &Grain, owner, node| choose_on(view, member, owner, Some(node), loads);
     let all = if lost.len() == 1 {

@@ -21,27 +21,18 @@ const STALLED_AFTER: Span = Span::from_secs(15 * 60);
 /// Proposes to record what stalled operations need, if that is not recorded yet or has changed. This runs last, because
 /// it uses the reasons that the other functions have reported.
 pub(crate) fn state(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
-    let mut commands = Vec::new();
-    for operation in view.cluster.operations.values() {
-        if operation.state.is_final()
-            || !is_long(view, operation)
-            || is_transferring(view, operation)
-        {
+    for operation in view.cluster.running_operations().filter(|it| is_long(view, it)) {
+        // An operation that ends or advances in this round needs nothing.
+        let moves_on = plan.commands.iter().any(|it| advances_operation(it, operation.id));
+        if moves_on || is_transferring(view, operation) {
             continue;
         }
         let need = need(view, operation, reason(plan, operation));
         let known = operation.needs.as_ref().is_some_and(|known| known.kind == need.kind);
         let Some(last) = operation.phases.last().filter(|_| !known) else { continue };
         let (operation, phase) = (operation.id, last.phase);
-        commands.push(Command::OperationStalled { operation, phase, need });
+        plan.commands.push(Command::OperationStalled { operation, phase, need });
     }
-    // An operation that ends or advances in this round needs nothing.
-    let moves_on = |command: &Command| {
-        let Command::OperationStalled { operation, .. } = command else { return false };
-        plan.commands.iter().any(|other| advances_operation(other, *operation))
-    };
-    commands.retain(|command| !moves_on(command));
-    plan.commands.extend(commands);
 }
 
 /// Returns whether a command advances an operation.
@@ -103,29 +94,20 @@ fn need(
     operation: &Operation,
     reason: Option<&BlockedReason>,
 ) -> OperationBlocker {
-    let target = operation.target.as_str();
     let cancels = cancellable(view.cluster, operation).is_ok() && !operation.cancel_requested;
-    OperationBlocker {
-        kind: reason.map_or("unsaid", BlockedReason::kind).to_owned(),
-        what: match reason {
-            Some(reason) => reason.to_string(),
-            None => "the leader has not reported a reason".to_owned(),
-        },
-        look: match reason {
-            Some(reason) => {
-                // The reasons of a drain concern the grain that it moves now.
-                let moved = view.cluster.grain_of_operation(operation.id);
-                let is_of_grain = !matches!(reason, BlockedReason::Moving { .. });
-                let target = match moved.filter(|_| is_of_grain) {
-                    Some(grain) => grain.name.as_str(),
-                    None => target,
-                };
-                suggested_command(view.cluster, target, &operation.work, reason)
-            }
-            None => "scrapctl status".to_owned(),
-        },
-        cancel: cancels.then(|| format!("scrapctl op cancel {}", operation.id)),
-    }
+    let (kind, what, look) = match reason {
+        Some(reason) => {
+            // The reasons of a drain concern the grain that it moves now.
+            let moved = view.cluster.grain_of_operation(operation.id);
+            let is_of_grain = !matches!(reason, BlockedReason::Moving { .. });
+            let target = moved.filter(|_| is_of_grain).map_or(&operation.target, |it| &it.name);
+            let look = suggested_command(view.cluster, target.as_str(), &operation.work, reason);
+            (reason.kind(), reason.to_string(), look)
+        }
+        None => ("unsaid", "the leader has not reported a reason".into(), "scrapctl status".into()),
+    };
+    let cancel = cancels.then(|| format!("scrapctl op cancel {}", operation.id));
+    OperationBlocker { kind: kind.to_owned(), what, look, cancel }
 }
 
 /// Returns a command that shows or resolves the reason.
