@@ -39,8 +39,8 @@ impl BodySource {
     }
 }
 
-/// Returns a source of these bytes, followed by the unchanged content of a file.
-pub(crate) fn file(first: Vec<u8>, path: PathBuf, sent: Arc<AtomicU64>) -> BodySource {
+/// Returns a source of the unchanged content of a file.
+pub(crate) fn file(path: PathBuf, sent: Arc<AtomicU64>) -> BodySource {
     BodySource::new(move || {
         let is_used_up = !path.is_file() && sent.load(Ordering::Relaxed) > 0;
         if !is_used_up {
@@ -61,7 +61,7 @@ pub(crate) fn file(first: Vec<u8>, path: PathBuf, sent: Arc<AtomicU64>) -> BodyS
             sent.fetch_add(length as u64, Ordering::Relaxed);
             Ok::<_, std::io::Error>((length > 0).then_some((piece, (Some(file), path, sent))))
         });
-        body_of(first.clone(), pieces)
+        reqwest::Body::wrap_stream(pieces)
     })
 }
 

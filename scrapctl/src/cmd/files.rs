@@ -40,7 +40,7 @@ fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall> {
     let call = call.flag("unpack", is_folder || args.unpack);
     let content = match (&file, is_folder) {
         (None, _) => upload::stdin_once(),
-        (Some(_), false) => upload::file(Vec::new(), from.clone(), Arc::default()),
+        (Some(_), false) => upload::file(from.clone(), Arc::default()),
         (Some(_), true) => {
             let packed = if args.keep_owners { Packed::Exact } else { Packed::Content };
             upload::folder(from.clone(), packed, Arc::default())

@@ -171,7 +171,7 @@ pub(super) async fn import(ctx: &Ctx, path: &Path, architectures: &[String]) -> 
     let about = std::fs::metadata(path).map_err(|error| CommandFailure::unreadable(path, error))?;
     let source = match about.is_dir() {
         true => upload::folder(path.to_owned(), upload::Packed::System, Arc::default()),
-        false => upload::file(Vec::new(), path.to_owned(), Arc::default()),
+        false => upload::file(path.to_owned(), Arc::default()),
     };
     upload(ctx, &path.display().to_string(), source, architectures).await
 }

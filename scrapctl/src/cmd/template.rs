@@ -60,20 +60,15 @@ pub(super) async fn upload(ctx: &Ctx, args: TemplateImportArgs) -> Result<Templa
         .query_if("description", args.description.as_ref())
         .query_if("arch", args.arch.as_ref())
         .long_copy();
-    let (call, total) = match about.is_dir() {
-        true => {
-            let packed = upload::folder(from.to_owned(), upload::Packed::System, sent.clone());
-            (call.streamed(packed), None)
-        }
+    let source = match about.is_dir() {
+        true => upload::folder(from.to_owned(), upload::Packed::System, sent.clone()),
         false => {
             // Check that the file can be read before any request is sent.
             drop(std::fs::File::open(from).map_err(unreadable)?);
-            (
-                call.streamed(upload::file(Vec::new(), from.to_owned(), sent.clone())),
-                about.is_file().then_some(about.len()),
-            )
+            upload::file(from.to_owned(), sent.clone())
         }
     };
+    let (call, total) = (call.streamed(source), about.is_file().then_some(about.len()));
     let reported = tokio::select! {
         reply = ctx.client.send(&call) => reply,
         () = show_progress(ctx, from, &sent, total) => return Err(CommandFailure::local("the import was cancelled")),
