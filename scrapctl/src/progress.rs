@@ -7,7 +7,7 @@ use scrap_schema::api::OperationView;
 
 use crate::print::Print;
 use crate::render::operations::{changes_since, progress_line, short_target};
-use crate::render::text::{LocalClock, Theme, clean_json};
+use crate::render::text::{LocalClock, clean_json};
 use crate::settings::ProgressDisplay;
 
 /// Maximum number of lines that are updated in place. Each one needs a thread and a line of the screen.
@@ -16,31 +16,19 @@ const LIVE_MAX: usize = 40;
 /// Shows the progress of one or more operations.
 pub(crate) struct ProgressView {
     print: Print,
-    theme: Theme,
-    form: ProgressOutput,
+    form: ProgressDisplay,
+    /// The lines that are updated in place, one for each operation.
+    live: Option<(MultiProgress, Vec<ProgressBar>)>,
     /// Whether each line needs the name of its operation, because there are several.
     several: bool,
-}
-
-enum ProgressOutput {
-    None,
-    Plain,
-    Json,
-    Live { all: MultiProgress, bars: Vec<ProgressBar> },
 }
 
 impl ProgressView {
     /// Creates the view for this number of operations.
     pub(crate) fn new(form: ProgressDisplay, print: &Print, operations: usize) -> Self {
-        let theme = print.err_theme();
-        let form = match form {
-            ProgressDisplay::None => ProgressOutput::None,
-            ProgressDisplay::Plain => ProgressOutput::Plain,
-            ProgressDisplay::Json => ProgressOutput::Json,
-            ProgressDisplay::Live if operations > LIVE_MAX => ProgressOutput::Plain,
-            ProgressDisplay::Live => live_output(operations, theme, print),
-        };
-        Self { print: print.clone(), theme, form, several: operations > 1 }
+        let is_live = form == ProgressDisplay::Live && operations <= LIVE_MAX;
+        let live = is_live.then(|| live_lines(operations, print));
+        Self { print: print.clone(), form, live, several: operations > 1 }
     }
 
     /// Prints what has changed in one operation.
@@ -52,26 +40,25 @@ impl ProgressView {
         clock: &LocalClock,
     ) {
         let name = if self.several { format!("{}:", short_target(current)) } else { String::new() };
-        let lines = || {
-            let lines = changes_since(before, current, clock, self.theme);
-            lines.into_iter().map(|line| format!("{name}{line}"))
-        };
-        match &self.form {
-            ProgressOutput::None => (),
-            ProgressOutput::Plain => lines().for_each(|line| self.print.note(&line)),
-            ProgressOutput::Json if before == Some(current) => (),
-            ProgressOutput::Json => {
+        let theme = self.print.err_theme();
+        match self.form {
+            ProgressDisplay::None => (),
+            ProgressDisplay::Json if before == Some(current) => (),
+            ProgressDisplay::Json => {
                 // Cannot fail: an operation is our own type, and its keys are text.
                 let text = serde_json::to_string(current).unwrap_or_default();
                 self.print.note(&clean_json(&text));
             }
-            ProgressOutput::Live { bars, .. } => {
-                lines().for_each(|line| self.print.note(&line));
+            ProgressDisplay::Plain | ProgressDisplay::Live => {
+                for line in changes_since(before, current, clock, theme) {
+                    self.print.note(&format!("{name}{line}"));
+                }
+                let Some((_, bars)) = &self.live else { return };
                 let Some(bar) = bars.get(place) else { return };
                 if current.state.is_final() {
                     bar.finish_and_clear();
                 } else {
-                    bar.set_message(format!("{name}{}", progress_line(current, clock, self.theme)));
+                    bar.set_message(format!("{name}{}", progress_line(current, clock, theme)));
                 }
             }
         }
@@ -79,7 +66,7 @@ impl ProgressView {
 
     /// Removes the lines that are updated in place, so that later output stands alone.
     pub(crate) fn end(&self) {
-        if let ProgressOutput::Live { all, .. } = &self.form {
+        if let Some((all, _)) = &self.live {
             // Ignored: the terminal may be gone.
             drop(all.clear());
             self.print.set_live(None);
@@ -87,7 +74,8 @@ impl ProgressView {
     }
 }
 
-fn live_output(operations: usize, theme: Theme, print: &Print) -> ProgressOutput {
+fn live_lines(operations: usize, print: &Print) -> (MultiProgress, Vec<ProgressBar>) {
+    let theme = print.err_theme();
     let all = MultiProgress::new();
     print.set_live(Some(all.clone()));
     let style = ProgressStyle::with_template(" {spinner} {wide_msg}")
@@ -100,5 +88,5 @@ fn live_output(operations: usize, theme: Theme, print: &Print) -> ProgressOutput
         bar
     });
     let bars = bars.collect();
-    ProgressOutput::Live { all, bars }
+    (all, bars)
 }
