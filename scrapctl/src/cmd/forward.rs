@@ -41,9 +41,11 @@ pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<()> {
     for ports in &args.ports {
         listeners.push((listen(ctx, grain, *ports).await?, ports.remote));
     }
-    let serving = listeners.iter().map(|(listener, port)| serve(ctx, grain, listener, *port));
+    let serving =
+        listeners.iter().map(|(listener, port)| serve(listener, |it| carry(ctx, grain, *port, it)));
+    let failed = |error| CommandFailure::local(format!("cannot accept connections: {error}"));
     tokio::select! {
-        ended = try_join_all(serving) => ended.map(drop),
+        ended = try_join_all(serving) => ended.map(drop).map_err(failed),
         () = interrupted => Ok(()),
         () = operation::wait_for_deadline(ctx.client.deadline()) => {
             Err(CommandFailure::expired(Vec::new()))
@@ -81,18 +83,19 @@ async fn listen(ctx: &Ctx, grain: &Name, ports: ForwardedPort) -> Result<TcpList
     Ok(listener)
 }
 
-/// Accepts connections and carries all of them at the same time.
-async fn serve(ctx: &Ctx, grain: &Name, listener: &TcpListener, port: u16) -> Result<()> {
+/// Accepts connections and serves all of them at the same time. Returns only if the listener fails.
+pub(super) async fn serve<F: Future<Output = ()>>(
+    listener: &TcpListener,
+    serve_one: impl Fn(TcpStream) -> F,
+) -> std::io::Result<()> {
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((connection, _)) => open.push(carry(ctx, grain, port, connection)),
+                Ok((connection, _)) => open.push(serve_one(connection)),
                 // The client has closed the connection already.
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => (),
-                Err(error) => {
-                    return Err(CommandFailure::local(format!("cannot accept connections: {error}")));
-                }
+                Err(error) => return Err(error),
             },
             Some(()) = open.next() => (),
         }

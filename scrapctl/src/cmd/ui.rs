@@ -6,8 +6,6 @@ use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
-use futures_util::stream::FuturesUnordered;
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
 use scrap_schema::access::Role;
@@ -16,7 +14,7 @@ use scrap_schema::problem::Code;
 use tokio::net::TcpListener;
 
 use self::gateway::Gateway;
-use super::{Ctx, operation, show};
+use super::{Ctx, forward, operation, show};
 use crate::cli::UiArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -70,21 +68,9 @@ async fn serve(ctx: &Ctx, args: UiArgs) -> Result<()> {
     ctx.print.note(
         "this link works once, on this machine. The dashboard is served until you press Ctrl-C. For another machine: scrapctl ui --link",
     );
-    let accept = async {
-        let mut open = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept() => match accepted {
-                    Ok((connection, _)) => open.push(gateway.serve(connection)),
-                    Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => (),
-                    Err(error) => return Err(failure(error)),
-                },
-                Some(()) = open.next() => (),
-            }
-        }
-    };
+    let accept = forward::serve(&listener, |connection| gateway.serve(connection));
     tokio::select! {
-        ended = accept => ended,
+        ended = accept => ended.map_err(failure),
         () = follow_nodes(ctx) => Ok(()),
         () = interrupted => Ok(()),
         () = operation::wait_for_deadline(ctx.client.deadline()) => Ok(()),
