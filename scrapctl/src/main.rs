@@ -48,15 +48,11 @@ const NODES_WITHIN: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
     clap_complete::CompleteEnv::with_factory(cli::command).complete();
-    let cli = match parse() {
-        Ok(cli) => cli,
-        Err(error) => return ExitCode::from(print_clap_error(&error)),
-    };
-    let status = match start(cli) {
-        Ok(()) => Exit::Ok.code(),
-        Err(failure) => failure.exit(),
-    };
-    ExitCode::from(status)
+    ExitCode::from(match parse().map(start) {
+        Ok(Ok(())) => Exit::Ok.code(),
+        Ok(Err(failure)) => failure.exit(),
+        Err(error) => print_clap_error(&error),
+    })
 }
 
 /// Parses the command line.
@@ -90,15 +86,9 @@ fn start(cli: ScrapctlArgs) -> Result<()> {
     let environment = ProcessEnvironment::read();
     let resolved = config::load(environment.config.as_deref())
         .and_then(|config| settings::resolve(&cli.global, environment, &config));
-    let settings = match resolved {
-        Ok(settings) => settings,
-        Err(failure) => {
-            print_failure(&Print::plain(), &failure, cli.global.verbose);
-            return Err(failure);
-        }
-    };
+    let verbose = cli.global.verbose;
+    let settings = resolved.inspect_err(|it| print_failure(&Print::plain(), it, verbose))?;
     let print = Print::new(&settings);
-    let verbose = settings.verbose;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let result = match runtime {
@@ -112,10 +102,7 @@ fn start(cli: ScrapctlArgs) -> Result<()> {
             Err(CommandFailure::local(format!("cannot start the async runtime: {error}")))
         }
     };
-    if let Err(failure) = &result {
-        print_failure(&print, failure, verbose);
-    }
-    result
+    result.inspect_err(|failure| print_failure(&print, failure, verbose))
 }
 
 fn print_failure(print: &Print, failure: &CommandFailure, verbose: bool) {

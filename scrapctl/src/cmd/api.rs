@@ -50,16 +50,12 @@ fn to_call(args: &ApiArgs) -> Result<ApiCall> {
             args.path
         )));
     }
-    let segments: Vec<String> = match below_v1 {
-        Some(path) => path.split('/').filter(|it| !it.is_empty()).map(percent_decode).collect(),
-        None => {
-            let segments = url.path().split('/').filter(|it| !it.is_empty());
-            return Ok(with_query(
-                ApiCall::at_root(http_method(args.method), &segments.collect::<Vec<_>>()),
-                &url,
-            ));
-        }
-    };
+    let segments = below_v1.unwrap_or(url.path()).split('/').filter(|it| !it.is_empty());
+    if below_v1.is_none() {
+        let call = ApiCall::at_root(http_method(args.method), &segments.collect::<Vec<_>>());
+        return Ok(with_query(call, &url));
+    }
+    let segments: Vec<String> = segments.map(percent_decode).collect();
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     let call = match args.method {
         // The idempotency key prevents a second effect if the request is repeated because its response was lost.
