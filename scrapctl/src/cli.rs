@@ -234,7 +234,7 @@ pub(crate) enum ScrapctlCommand {
     /// Create and change objects from manifests and compose files, all in one change
     Apply(ApplyArgs),
     /// Show what `apply` would change; exit status 1 if there are changes
-    Diff(DiffArgs),
+    Diff(FilesArgs),
     /// Print objects as a table, or as manifests with `--bare`
     Get(GetArgs),
     /// Change a manifest in an editor
@@ -381,7 +381,11 @@ pub(crate) enum DescribeCommand {
     Completion(CompletionArgs),
     /// Write manual pages to a directory
     #[command(hide = true)]
-    Man(ManArgs),
+    Man {
+        /// Directory to write them to
+        #[arg(value_name = "DIR")]
+        dir: PathBuf,
+    },
 }
 
 /// Returns whether a command shows the current state and changes nothing.
@@ -439,14 +443,6 @@ pub(crate) enum Shell {
     Zsh,
     /// fish.
     Fish,
-}
-
-/// Arguments of `man`.
-#[derive(Debug, Args)]
-pub(crate) struct ManArgs {
-    /// Directory to write them to
-    #[arg(value_name = "DIR")]
-    pub(crate) dir: PathBuf,
 }
 
 #[cfg(test)]

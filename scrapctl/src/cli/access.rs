@@ -21,7 +21,11 @@ pub(crate) enum SecretCommand {
     Ls(ListArgs),
     /// Remove a secret that no grain uses
     #[command(alias = "delete")]
-    Rm(SecretArgs),
+    Rm {
+        /// Name of the secret
+        #[arg(add = complete::name(names::SECRET))]
+        secret: Name,
+    },
 }
 
 /// Arguments of `secret set`.
@@ -37,14 +41,6 @@ pub(crate) struct SecretSetArgs {
     pub(crate) whole: bool,
 }
 
-/// A secret.
-#[derive(Debug, Args)]
-pub(crate) struct SecretArgs {
-    /// Name of the secret
-    #[arg(add = complete::name(names::SECRET))]
-    pub(crate) secret: Name,
-}
-
 /// The `token` commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
@@ -55,7 +51,11 @@ pub(crate) enum TokenCommand {
     Ls(ListArgs),
     /// Revoke a token, immediately and on every node
     #[command(visible_alias = "rm", alias = "delete")]
-    Revoke(TokenArgs),
+    Revoke {
+        /// Name of the token
+        #[arg(add = complete::name(names::TOKEN))]
+        token: Name,
+    },
 }
 
 /// Arguments of `token create`.
@@ -75,12 +75,4 @@ pub(crate) struct TokenCreateArgs {
     /// How long the token is valid
     #[arg(long, value_name = "TIME", default_value = "365d")]
     pub(crate) expires: Span,
-}
-
-/// A token.
-#[derive(Debug, Args)]
-pub(crate) struct TokenArgs {
-    /// Name of the token
-    #[arg(add = complete::name(names::TOKEN))]
-    pub(crate) token: Name,
 }

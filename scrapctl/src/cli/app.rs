@@ -34,17 +34,13 @@ pub(crate) enum ComposeCommand {
     Run(ExecArgs),
     /// Check whether SCRAP can run a compose project, and list what differs from Docker; needs no cluster
     #[command(after_help = "Exit status: 0 if SCRAP can run it, otherwise 2.")]
-    Check(ComposeCheckArgs),
+    Check {
+        /// The compose file, and files that override it
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
     /// Search a catalogue of applications, or write one as a project with random passwords
     New(super::ComposeNewArgs),
-}
-
-/// Arguments of `compose check`.
-#[derive(Debug, Args)]
-pub(crate) struct ComposeCheckArgs {
-    /// The compose file, and files that override it
-    #[arg(required = true, value_name = "FILE")]
-    pub(crate) files: Vec<PathBuf>,
 }
 
 /// Arguments of `import`.
@@ -89,19 +85,15 @@ pub(crate) enum ImageCommand {
     Ls(ListArgs),
     /// Remove the image of an earlier version, and the snapshots that need it
     #[command(alias = "remove")]
-    Rm(ImageRmArgs),
+    Rm {
+        /// The image or the beginning of its digest, as `image ls` prints them
+        image: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Remove the images that no grain and no snapshot uses from all nodes
     Prune,
-}
-
-/// Arguments of `image rm`.
-#[derive(Debug, Args)]
-pub(crate) struct ImageRmArgs {
-    /// The image or the beginning of its digest, as `image ls` prints them
-    pub(crate) image: String,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    pub(crate) yes: bool,
 }
 
 /// The images that an update brings.

@@ -108,13 +108,6 @@ pub(crate) struct ApplyArgs {
     pub(crate) wait: WaitArgs,
 }
 
-/// Arguments of `diff`.
-#[derive(Debug, Args)]
-pub(crate) struct DiffArgs {
-    #[command(flatten)]
-    pub(crate) files: FilesArgs,
-}
-
 /// Arguments of `cluster follow`.
 #[derive(Debug, Args)]
 pub(crate) struct FollowArgs {

@@ -136,7 +136,7 @@ fn describe(word: &str, remark: &Remark) -> String {
 /// Runs a `compose` command.
 pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<()> {
     match command {
-        ComposeCommand::Check(args) => check(ctx, &args.files),
+        ComposeCommand::Check { files } => check(ctx, &files),
         ComposeCommand::New(args) => super::catalogue::new(ctx, args).await,
         ComposeCommand::Run(args) => {
             super::exec::exec(ctx, ExecArgs { rescue: true, ..args }).await

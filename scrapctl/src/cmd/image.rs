@@ -15,7 +15,7 @@ use scrap_schema::unit::Bytes;
 use serde::Serialize;
 
 use super::{Ctx, grain, show};
-use crate::cli::{ImageCommand, ImageRmArgs, ListArgs};
+use crate::cli::{ImageCommand, ListArgs};
 use crate::client::call::ApiCall;
 use crate::client::{sse, upload};
 use crate::failure::{CommandFailure, Result};
@@ -46,7 +46,7 @@ struct UsedImage<'a> {
 pub(super) async fn run(ctx: &Ctx, command: ImageCommand) -> Result<()> {
     match command {
         ImageCommand::Ls(list) => ls(ctx, &list).await,
-        ImageCommand::Rm(args) => rm(ctx, &args).await,
+        ImageCommand::Rm { image, yes } => rm(ctx, &image, yes).await,
         ImageCommand::Prune => prune(ctx).await,
     }
 }
@@ -79,9 +79,9 @@ fn used_images(grains: &[GrainView]) -> Vec<UsedImage<'_>> {
     all
 }
 
-async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<()> {
+async fn rm(ctx: &Ctx, name: &str, yes: bool) -> Result<()> {
     let grains: Vec<GrainView> = ctx.client.get(&["grains"]).await?;
-    let (wanted, name) = (args.image.parse::<ImageReference>().ok(), &args.image);
+    let wanted = name.parse::<ImageReference>().ok();
     let hex = Some(name.trim_start_matches("sha256:")).filter(|it| it.len() >= 6);
     let mut all = used_images(&grains);
     all.retain(|it| {
@@ -113,7 +113,7 @@ async fn rm(ctx: &Ctx, args: &ImageRmArgs) -> Result<()> {
             ctx.client.send_for_json(&call(grain, guid).query("dryRun", true)).await?;
         ctx.print.note(&format!("{grain}: {}", ctx.clock().localize(&plan.steps.join(", "))));
     }
-    if !args.yes {
+    if !yes {
         grain::confirm(
             ctx,
             "These snapshots need the image. Their removal cannot be undone.",

@@ -10,7 +10,7 @@ use scrap_schema::spec::app::PrivateValues;
 
 use super::data::bound::{self, FirstData};
 use super::{Ctx, app, changed_grain, compose, operation, show};
-use crate::cli::{ApplyArgs, DiffArgs, FilesArgs, WaitArgs};
+use crate::cli::{ApplyArgs, FilesArgs, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::changes;
@@ -147,8 +147,8 @@ pub(super) async fn plan(
 }
 
 /// Shows what `apply` would change.
-pub(crate) async fn diff(ctx: &Ctx, args: &DiffArgs) -> Result<()> {
-    let (sources, options) = read_args(ctx, &args.files)?;
+pub(crate) async fn diff(ctx: &Ctx, files: &FilesArgs) -> Result<()> {
+    let (sources, options) = read_args(ctx, files)?;
     let (applied, notices) = plan(ctx, &sources, &options).await?;
     print_notes(ctx, &applied);
     show::one(

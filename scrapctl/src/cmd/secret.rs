@@ -17,7 +17,7 @@ pub(crate) async fn run(ctx: &Ctx, command: SecretCommand) -> Result<()> {
     match command {
         SecretCommand::Set(args) => set(ctx, &args).await,
         SecretCommand::Ls(list) => ls(ctx, &list).await,
-        SecretCommand::Rm(args) => rm(ctx, &args.secret).await,
+        SecretCommand::Rm { secret } => rm(ctx, &secret).await,
     }
 }
 

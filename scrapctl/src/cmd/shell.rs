@@ -15,7 +15,7 @@ const VARIABLE: &str = "COMPLETE";
 pub(super) fn run(print: &Print, command: DescribeCommand) -> Result<()> {
     match command {
         DescribeCommand::Completion(args) => completion(print, args.shell),
-        DescribeCommand::Man(args) => man(&args.dir),
+        DescribeCommand::Man { dir } => man(&dir),
     }
 }
 

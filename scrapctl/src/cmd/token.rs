@@ -18,7 +18,7 @@ pub(crate) async fn run(ctx: &Ctx, command: TokenCommand) -> Result<()> {
     match command {
         TokenCommand::Create(args) => create(ctx, args).await,
         TokenCommand::Ls(list) => ls(ctx, &list).await,
-        TokenCommand::Revoke(args) => revoke(ctx, &args.token).await,
+        TokenCommand::Revoke { token } => revoke(ctx, &token).await,
     }
 }
 
