@@ -12,6 +12,7 @@ use crate::cli::{CloneArgs, RestoreArgs, ServicesArgs, SnapshotArgs, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::services as render;
+use crate::render::text::join_names;
 
 /// Lists the services as the init system of the grain reports them.
 pub(crate) async fn services(ctx: &Ctx, args: &ServicesArgs) -> Result<()> {
@@ -101,11 +102,8 @@ async fn snapshot_hint(
                 format!("the automatic ones have no names: scrapctl snapshots {grain}")
             }
             None => {
-                let quoted: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
-                format!(
-                    "{grain} has {}; for details: scrapctl snapshots {grain}",
-                    quoted.join(", ")
-                )
+                let quoted = join_names(names.iter().map(|name| format!("`{name}`")));
+                format!("{grain} has {quoted}; for details: scrapctl snapshots {grain}")
             }
         });
     }

@@ -12,6 +12,7 @@ use super::{Ctx, show};
 use crate::cli::{PowerArgs, PowerEvent, WakeArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
+use crate::render::text::join_names;
 
 /// Part of the runtime that is left for the shutdown of the machine.
 const SHUTDOWN_RESERVE: Duration = Duration::from_secs(60);
@@ -71,8 +72,7 @@ async fn wait_for_grains(ctx: &Ctx, mut view: NodeView, end: Instant) -> Result<
     let node = view.metadata.name.clone();
     let mut shown = String::new();
     while !view.status.shutdown_waits_for.is_empty() {
-        let grains: Vec<&str> = view.status.shutdown_waits_for.iter().map(Name::as_str).collect();
-        let grains = grains.join(", ");
+        let grains = join_names(&view.status.shutdown_waits_for);
         if Instant::now() >= end {
             return Err(gives_up(&format!("the battery leaves no time to wait for {grains}")));
         }

@@ -12,6 +12,7 @@ use crate::cli::{FilesCommand, ListArgs, SnapshotFilesArgs, SnapshotsArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::snapshots as render;
+use crate::render::text::join_names;
 
 /// Time limit for a node to open a snapshot, which can take long.
 pub(super) const SLOW: Duration = Duration::from_secs(120);
@@ -34,8 +35,7 @@ pub(crate) async fn ls(ctx: &Ctx, args: &SnapshotsArgs) -> Result<()> {
         ctx.print.note(&format!("{hidden} more: scrapctl snapshots {name} --all"));
     }
     if !view.unanswered.is_empty() {
-        let nodes: Vec<&str> = view.unanswered.iter().map(Name::as_str).collect();
-        ctx.print.note(&format!("no answer from {}", nodes.join(", ")));
+        ctx.print.note(&format!("no answer from {}", join_names(&view.unanswered)));
     }
     Ok(())
 }

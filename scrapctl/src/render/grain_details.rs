@@ -8,7 +8,9 @@ use scrap_schema::unit::Bytes;
 
 use super::grains::{field, join, state_of};
 use super::operations::loss;
-use super::text::{LocalClock, Theme, Tone, clean, cores, labels, short_size, span, waiting};
+use super::text::{
+    LocalClock, Theme, Tone, clean, cores, count, join_names, labels, short_size, span, waiting,
+};
 use super::{backups, sync, volumes};
 
 /// Returns all details of a grain.
@@ -30,8 +32,7 @@ pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> Strin
         text.push_str(&format!("\n  {when}  {target}: {why}\n"));
     }
     if let Some(failover) = &grain.status.last_failover {
-        text.push_str(&theme.paint(Tone::Strong, "last failover"));
-        text.push('\n');
+        text.push_str(&theme.heading("last failover"));
         let lost = failover.loss.as_ref().map_or("nothing lost".to_owned(), |it| loss(it, clock));
         let (from, to) = (&failover.from, &failover.to);
         let when = clock.format_time(failover.at);
@@ -78,12 +79,10 @@ fn network_facts(field: &mut impl FnMut(&str, &str), grain: &GrainView, clock: &
         field("host", &super::routes::summary(route, clock));
     }
     if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
-        let destinations: Vec<String> =
-            drops.destinations.iter().map(ToString::to_string).collect();
-        let last = if destinations.is_empty() { "" } else { ", last to " };
-        let (packets, destinations) = (drops.packets, clean(&destinations.join(", ")));
-        let noun = if packets == 1 { "packet" } else { "packets" };
-        field("egress", &format!("dropped {packets} {noun}{last}{destinations}"));
+        let last = if drops.destinations.is_empty() { "" } else { ", last to " };
+        let destinations = clean(&join_names(&drops.destinations));
+        let packets = count(drops.packets, "packet");
+        field("egress", &format!("dropped {packets}{last}{destinations}"));
     }
 }
 
@@ -222,8 +221,7 @@ fn add_conditions(text: &mut String, grain: &GrainView, clock: &LocalClock, them
     if grain.status.conditions.is_empty() {
         return;
     }
-    text.push_str(&theme.paint(Tone::Strong, "conditions"));
-    text.push('\n');
+    text.push_str(&theme.heading("conditions"));
     for condition in &grain.status.conditions {
         let (word, tone) = match condition.status {
             Some(true) => ("yes", Tone::Good),
@@ -242,8 +240,7 @@ fn add_copies(text: &mut String, grain: &GrainView, clock: &LocalClock, theme: T
     if grain.status.copies.is_empty() {
         return;
     }
-    text.push_str(&theme.paint(Tone::Strong, "copies"));
-    text.push('\n');
+    text.push_str(&theme.heading("copies"));
     for copy in &grain.status.copies {
         let node = format!("{:<12}", copy.node);
         let age = match copy.lag_ms {
@@ -276,8 +273,7 @@ fn add_snapshots(text: &mut String, snapshots: &[Snapshot], clock: &LocalClock, 
     if snapshots.is_empty() {
         return;
     }
-    text.push_str(&theme.paint(Tone::Strong, "snapshots"));
-    text.push('\n');
+    text.push_str(&theme.heading("snapshots"));
     let names: Vec<String> = snapshots.iter().map(snapshot_name).collect();
     let width = names.iter().map(String::len).max().unwrap_or_default();
     for (snapshot, name) in snapshots.iter().zip(names) {

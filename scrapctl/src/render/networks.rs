@@ -1,11 +1,10 @@
 //! Formats networks as a table and with all details.
 
 use scrap_schema::api::{AddressView, NetworkView};
-use scrap_schema::spec::Range;
 
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{Theme, Tone};
+use super::text::{Theme, Tone, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -15,10 +14,6 @@ const COLUMNS: &[Column] = &[
     Column::new("EXCLUDED", "excluded").wide(),
 ];
 
-fn ranges(ranges: &[Range]) -> String {
-    ranges.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
 /// Returns the table of `network ls`.
 pub(crate) fn grid(networks: &[NetworkView], theme: Theme) -> Grid {
     let row = |network: &NetworkView| {
@@ -27,7 +22,7 @@ pub(crate) fn grid(networks: &[NetworkView], theme: Theme) -> Grid {
             Cell::optional(network.spec.v4, theme),
             Cell::optional(network.spec.v6, theme),
             Cell::new(network.status.grains.len().to_string()),
-            Cell::new(ranges(&network.spec.exclude)),
+            Cell::new(join_names(&network.spec.exclude)),
         ]
     };
     Grid::new(COLUMNS, networks.iter().map(row).collect())
@@ -35,8 +30,7 @@ pub(crate) fn grid(networks: &[NetworkView], theme: Theme) -> Grid {
 
 /// Returns all details of a network.
 pub(crate) fn info(network: &NetworkView, theme: Theme) -> String {
-    let mut text = theme.paint(Tone::Strong, network.metadata.name.as_str());
-    text.push('\n');
+    let mut text = theme.heading(network.metadata.name.as_str());
     let spec = &network.spec;
     let pools = [("v4", spec.v4), ("v6", spec.v6)];
     for (word, pool) in pools {
@@ -45,7 +39,7 @@ pub(crate) fn info(network: &NetworkView, theme: Theme) -> String {
         }
     }
     if !spec.exclude.is_empty() {
-        field(&mut text, "excluded", &ranges(&spec.exclude));
+        field(&mut text, "excluded", &join_names(&spec.exclude));
     }
     if spec.keep_mac {
         field(&mut text, "MAC", "moves with each grain");
@@ -54,8 +48,7 @@ pub(crate) fn info(network: &NetworkView, theme: Theme) -> String {
         field(&mut text, "grains", theme.dash());
         return text;
     }
-    text.push_str(&theme.paint(Tone::Strong, "addresses"));
-    text.push('\n');
+    text.push_str(&theme.heading("addresses"));
     for grain in &network.status.grains {
         field(&mut text, grain.grain.as_str(), &addresses(grain));
     }

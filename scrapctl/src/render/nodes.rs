@@ -2,7 +2,6 @@
 
 use scrap_schema::api::{FenceTest, NodeState, NodeView};
 use scrap_schema::fence::FenceSpec;
-use scrap_schema::id::Name;
 use scrap_schema::node::{NodeRole, PoolFacts, PoolState};
 
 use super::grains::field;
@@ -199,14 +198,11 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     if let Some(pool) = &status.pool {
         field("storage", &storage(pool, clock, theme));
     }
-    let runtimes: Vec<String> = facts.runtimes.iter().map(ToString::to_string).collect();
-    let runtimes = if runtimes.is_empty() { theme.dash().to_owned() } else { runtimes.join(", ") };
-    field("runs", &runtimes);
+    field("runs", &names(&Vec::from_iter(&facts.runtimes), theme));
     let network = facts.network.as_deref().map(clean);
     field("uplink", network.as_deref().unwrap_or(theme.dash()));
     if !facts.second_networks.is_empty() {
-        let networks: Vec<String> = facts.second_networks.iter().map(ToString::to_string).collect();
-        field("2nd network", &networks.join(", "));
+        field("2nd network", &join_names(&facts.second_networks));
     }
     for problem in status.runtime.iter().chain(&status.network) {
         field("problem", &theme.paint(Tone::Bad, &clock.localize(problem)));
@@ -251,6 +247,6 @@ fn storage(pool: &PoolFacts, clock: &LocalClock, theme: Theme) -> String {
     text
 }
 
-pub(super) fn names(names: &[Name], theme: Theme) -> String {
+pub(super) fn names(names: &[impl std::fmt::Display], theme: Theme) -> String {
     if names.is_empty() { theme.dash().to_owned() } else { join_names(names) }
 }

@@ -4,7 +4,7 @@ use scrap_schema::api::{ChangeKind, MissingFiles, OrphanDiff, OrphanMount, Orpha
 
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean, short_size};
+use super::text::{LocalClock, Theme, Tone, clean, count, short_size};
 
 const COLUMNS: &[Column] = &[
     Column::new("ID", "id"),
@@ -112,10 +112,9 @@ pub(crate) fn copied(files: &MissingFiles, theme: Theme) -> String {
 
 /// Returns the totals of `orphan copy`.
 pub(crate) fn copy_summary(files: &MissingFiles, grain: &str, dry_run: bool) -> String {
-    let count = |count: usize, noun: &str| match (count, files.more) {
-        (_, true) => format!("at least {count} {noun}s"),
-        (1, false) => format!("1 {noun}"),
-        (_, false) => format!("{count} {noun}s"),
+    let count = |number: usize, noun: &str| match files.more {
+        true => format!("at least {number} {noun}s"),
+        false => count(number, noun),
     };
     let folders = files.copied.iter().filter(|path| path.ends_with('/')).count();
     let mut text = format!(

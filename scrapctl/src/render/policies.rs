@@ -6,7 +6,7 @@ use scrap_schema::unit::Span;
 
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{Theme, Tone, clean, count, short_span};
+use super::text::{Theme, Tone, clean, count, join_names, short_span};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -63,8 +63,7 @@ pub(crate) fn grid(policies: &[PolicyView], theme: Theme) -> Grid {
 /// Returns all details of a policy, in sentences.
 pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
     let (replicate, failover) = (&policy.spec.replicate, &policy.spec.failover);
-    let mut text = theme.paint(Tone::Strong, policy.metadata.name.as_str());
-    text.push('\n');
+    let mut text = theme.heading(policy.metadata.name.as_str());
     let spread = replicate.spread.as_ref();
     let spread = spread.map(|label| format!(", spread over `{}`", clean(label)));
     let copies = count(replicate.copies, "copy").replace("copys", "copies");
@@ -120,14 +119,13 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
 }
 
 fn backups(policy: &BackupPolicy) -> String {
-    let targets: Vec<&str> = policy.targets.iter().map(|target| target.as_str()).collect();
+    let targets = join_names(&policy.targets);
     let keep = policy.keep_rules().into_iter().map(|(rule, count)| format!("{count} {rule}"));
     let tests = match policy.test_every {
         Span::ZERO => "no restore tests".to_owned(),
         every => format!("restore test every {}", every.rounded()),
     };
-    let (every, at, keep) =
-        (policy.every.rounded(), policy.at, keep.collect::<Vec<_>>().join(", "));
+    let (every, at, keep) = (policy.every.rounded(), policy.at, join_names(keep));
     let zone = if at.offset == 0 { " UTC" } else { "" };
-    format!("to {} every {every} from {at}{zone}; keeps {keep}; {tests}", targets.join(", "))
+    format!("to {targets} every {every} from {at}{zone}; keeps {keep}; {tests}")
 }

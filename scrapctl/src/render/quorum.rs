@@ -1,11 +1,10 @@
 //! Formats the voters, the effect of one more failure, and the versions of the nodes.
 
 use scrap_schema::api::{MemberView, QuorumView, UpgradeView};
-use scrap_schema::id::Name;
 
 use super::grid::{Cell, Column, Grid};
 use super::nodes::{stable_state, state};
-use super::text::{Theme, Tone, clean, count, hint};
+use super::text::{Theme, Tone, clean, count, hint, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -53,7 +52,7 @@ pub(crate) fn text(view: &QuorumView, old: bool, theme: Theme) -> String {
 
 /// Adds the functions that wait for an upgrade, one per line.
 fn add_functions(text: &mut String, upgrade: &UpgradeView) {
-    let nodes = upgrade.nodes.iter().map(Name::as_str).collect::<Vec<_>>().join(", ");
+    let nodes = join_names(&upgrade.nodes);
     let version = clean(&upgrade.version);
     text.push_str(&format!(
         "\n  these functions wait for the upgrade of {nodes} to scrapd {version}:\n"

@@ -1,10 +1,9 @@
 //! Formats secrets as a table, without their values.
 
 use scrap_schema::api::SecretView;
-use scrap_schema::id::Name;
 
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone};
+use super::text::{LocalClock, Theme, Tone, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -16,10 +15,10 @@ const COLUMNS: &[Column] = &[
 /// Returns the table of `secret ls`.
 pub(crate) fn grid(secrets: &[SecretView], clock: &LocalClock, theme: Theme) -> Grid {
     let row = |secret: &SecretView| {
-        let grains: Vec<&str> = secret.grains.iter().map(Name::as_str).collect();
+        let grains = join_names(&secret.grains);
         vec![
             Cell::new(secret.name.as_str()).tone(Tone::Strong),
-            if grains.is_empty() { Cell::empty(theme) } else { Cell::new(grains.join(", ")) },
+            if grains.is_empty() { Cell::empty(theme) } else { Cell::new(grains) },
             Cell::new(&secret.by),
             Cell::raw(clock.ago(secret.set), secret.set),
         ]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use scrap_schema::api::{FileKind, FileView, SnapshotPurpose, SnapshotView};
 
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, short_size};
+use super::text::{LocalClock, Theme, Tone, join_names, short_size};
 
 /// Number of the newest automatic snapshots that every table contains.
 const NEWEST: usize = 5;
@@ -54,7 +54,6 @@ pub(crate) fn grid(snapshots: &[SnapshotView], clock: &LocalClock, theme: Theme)
         let written = snapshot
             .written
             .map_or_else(|| Cell::empty(theme), |size| Cell::raw(short_size(size), size.get()));
-        let nodes: Vec<&str> = snapshot.nodes.iter().map(|node| node.as_str()).collect();
         vec![
             Cell::new(snapshot.guid.to_string()).tone(Tone::Strong),
             Cell::raw(clock.format_time(created), created),
@@ -62,7 +61,7 @@ pub(crate) fn grid(snapshots: &[SnapshotView], clock: &LocalClock, theme: Theme)
             written,
             Cell::new(purpose(snapshot.purpose)),
             Cell::optional(snapshot.name.as_ref(), theme),
-            Cell::new(nodes.join(", ")),
+            Cell::new(join_names(&snapshot.nodes)),
         ]
     });
     Grid::new(SNAPSHOTS, rows.collect())

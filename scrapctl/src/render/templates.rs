@@ -44,8 +44,7 @@ pub(crate) fn grid(templates: &[TemplateView], clock: &LocalClock, theme: Theme)
 /// Returns all details of a template.
 pub(crate) fn info(template: &TemplateView, clock: &LocalClock, theme: Theme) -> String {
     let (metadata, status) = (&template.metadata, &template.status);
-    let mut text = theme.paint(Tone::Strong, metadata.name.as_str());
-    text.push('\n');
+    let mut text = theme.heading(metadata.name.as_str());
     let mut field = |word: &str, value: &str| field(&mut text, word, value);
     if let Some(description) = &status.description {
         field("about", &clean(description));

@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 
 use anstyle::{AnsiColor, Style};
 use scrap_schema::api::WaitingView;
-use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
@@ -48,6 +47,11 @@ impl Theme {
             Tone::Strong => Style::new().bold(),
         };
         if self.color { format!("{style}{text}{style:#}") } else { text.to_owned() }
+    }
+
+    /// Returns the line with the title of an object or of a section.
+    pub(crate) fn heading(self, title: &str) -> String {
+        self.paint(Tone::Strong, title) + "\n"
     }
 
     /// Returns the arrow between a source and a target.
@@ -234,9 +238,9 @@ pub(crate) fn cores(cpu: MilliCpu) -> String {
     if cpu == MilliCpu(1_000) { "1 core".to_owned() } else { format!("{cpu} cores") }
 }
 
-/// Returns names on one line.
-pub(crate) fn join_names(names: &[Name]) -> String {
-    names.iter().map(Name::as_str).collect::<Vec<_>>().join(", ")
+/// Returns names or other values on one line, separated by commas.
+pub(crate) fn join_names(names: impl IntoIterator<Item = impl ToString>) -> String {
+    names.into_iter().map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns labels on one line.

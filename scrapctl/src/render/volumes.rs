@@ -5,7 +5,7 @@ use scrap_schema::spec::ChildVolume;
 
 use super::grains;
 use super::grid::{Cell, Column, Grid};
-use super::text::{Theme, Tone, clean, labels, short_size, used_and_total};
+use super::text::{Theme, Tone, clean, join_names, labels, short_size, used_and_total};
 
 static COLUMNS: [Column; 10] = [
     Column::new("NAME", "name"),
@@ -90,10 +90,7 @@ pub(super) fn shared_facts(
         );
     }
     if !status.group.is_empty() {
-        field(
-            "moves with",
-            &status.group.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-        );
+        field("moves with", &join_names(&status.group));
     }
     for device in &status.devices {
         let optional = if device.optional { ", optional" } else { "" };
