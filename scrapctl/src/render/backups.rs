@@ -8,11 +8,10 @@ use scrap_schema::api::{
 use scrap_schema::backup::{Backup, BackupFailure, Keep, RestoreTest};
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::time::Timestamp;
-use scrap_schema::unit::Bytes;
 use serde::Serialize;
 
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean, count, hint, short_size, span};
+use super::text::{LocalClock, Theme, Tone, clean, count, hint, span};
 
 const SERIES_COLUMNS: &[Column] = &[
     Column::new("GRAIN", "grain"),
@@ -91,9 +90,7 @@ pub(crate) fn series_grid(all: &[BackupSeriesView], clock: &LocalClock, theme: T
             Cell::new(backups.len().to_string()),
             ago(status.last_good),
             ago(status.last_test.as_ref().map(|test| test.at)),
-            status
-                .next
-                .map_or_else(|| Cell::empty(theme), |at| Cell::raw(clock.format_time(at), at)),
+            Cell::time(status.next, clock, theme),
             Cell::new(state).tone(tone),
         ]
     };
@@ -117,9 +114,6 @@ pub(crate) fn distinct_grains<'a>(
 
 /// Returns the table of `backup ls GRAIN`.
 pub(crate) fn backup_grid(all: &[ListedBackup], clock: &LocalClock, theme: Theme) -> Grid {
-    let size = |size: Option<Bytes>| {
-        size.map_or_else(|| Cell::empty(theme), |it| Cell::raw(short_size(it), it.0))
-    };
     let purged = distinct_grains(all.iter().filter(|it| it.removed && !it.trashed));
     let row = |ListedBackup { target, removed, trashed, series, backup }: &ListedBackup| {
         let grain = match purged.iter().position(|it| it == series) {
@@ -136,16 +130,15 @@ pub(crate) fn backup_grid(all: &[ListedBackup], clock: &LocalClock, theme: Theme
             kept(backup, clock),
         ];
         let notes: Vec<String> = notes.into_iter().flatten().collect();
-        let note = (!notes.is_empty()).then(|| notes.join("; "));
         vec![
             Cell::new(backup.id.to_string()).tone(Tone::Strong),
             Cell::raw(clock.format_time(backup.time), backup.time),
             Cell::new(target.as_str()),
             Cell::optional(backup.disk.as_ref(), theme),
-            size(backup.size),
-            size(backup.added),
+            Cell::size(backup.size, theme),
+            Cell::size(backup.added, theme),
             Cell::new(&backup.location),
-            Cell::optional(note, theme),
+            Cell::optional((!notes.is_empty()).then(|| notes.join("; ")), theme),
         ]
     };
     Grid::new(BACKUP_COLUMNS, all.iter().map(row).collect())

@@ -4,35 +4,28 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use scrap_schema::api::{CopyView, GrainState, GrainStatus, GrainView, TRASH_KEPT};
 use scrap_schema::codes::{ConditionReason, ConditionType};
-use scrap_schema::time::Timestamp;
 
 use super::grid::{Cell, Column, Grid};
 use super::sync;
 use super::text::{LocalClock, Theme, Tone, labels, short_size, short_span, used_and_total};
 
-static COLUMNS: [Column; 15] = columns(Column::new("ADDRESS", "address").wide());
-/// The same columns, with the address in the normal table if any grain has one.
-static ADDRESSED: [Column; 15] = columns(Column::new("ADDRESS", "address"));
-
-const fn columns(address: Column) -> [Column; 15] {
-    [
-        Column::new("NAME", "name"),
-        Column::new("STATE", "state"),
-        Column::new("NODE", "node"),
-        Column::new("CPU", "cpu_cores").align_right(),
-        Column::new("MEM", "memory_bytes").align_right(),
-        Column::new("DISK", "disk_bytes").align_right(),
-        Column::new("COPIES", "copies"),
-        Column::new("LAG", "lag_ms").align_right(),
-        Column::new("POLICY", "policy").wide(),
-        Column::new("EPOCH", "epoch").wide().align_right(),
-        Column::new("RESTARTS", "restarts").wide().align_right(),
-        Column::new("LABELS", "labels").wide(),
-        Column::new("ID", "id").wide(),
-        Column::new("TEMPLATE", "template").wide(),
-        address,
-    ]
-}
+static COLUMNS: [Column; 15] = [
+    Column::new("NAME", "name"),
+    Column::new("STATE", "state"),
+    Column::new("NODE", "node"),
+    Column::new("CPU", "cpu_cores").align_right(),
+    Column::new("MEM", "memory_bytes").align_right(),
+    Column::new("DISK", "disk_bytes").align_right(),
+    Column::new("COPIES", "copies"),
+    Column::new("LAG", "lag_ms").align_right(),
+    Column::new("POLICY", "policy").wide(),
+    Column::new("EPOCH", "epoch").wide().align_right(),
+    Column::new("RESTARTS", "restarts").wide().align_right(),
+    Column::new("LABELS", "labels").wide(),
+    Column::new("ID", "id").wide(),
+    Column::new("TEMPLATE", "template").wide(),
+    Column::new("ADDRESS", "address").wide(),
+];
 
 /// Returns the name and the tone of a state in texts and tables. The messages of the cluster use the same words.
 pub(crate) fn state(state: GrainState) -> (&'static str, Tone) {
@@ -52,17 +45,14 @@ pub(crate) fn state(state: GrainState) -> (&'static str, Tone) {
 /// Like [`state`], for a grain or a volume. A volume has no program that could be stopped.
 pub(crate) fn state_of(grain: &GrainView) -> (&'static str, Tone) {
     match grain.spec.is_volume() && grain.status.state == GrainState::Stopped {
-        true if grain
-            .status
-            .conditions
-            .iter()
-            .any(|it| it.reason == ConditionReason::OwnerLost) =>
-        {
-            ("offline", Tone::Bad)
-        }
+        true if has_reason(&grain.status, ConditionReason::OwnerLost) => ("offline", Tone::Bad),
         true => ("available", Tone::Good),
         false => state(grain.status.state),
     }
+}
+
+fn has_reason(status: &GrainStatus, reason: ConditionReason) -> bool {
+    status.conditions.iter().any(|condition| condition.reason == reason)
 }
 
 /// Returns the name of a state in CSV, which is stable: the same as in JSON.
@@ -80,18 +70,19 @@ fn stable_state(of: GrainState) -> &'static str {
     }
 }
 
-/// Returns the table of `ls`.
+/// Returns the table of `ls`, with the address in the normal table if any grain has one.
 pub(crate) fn grid(grains: &[GrainView], theme: Theme) -> Grid {
     let addressed = grains.iter().any(|grain| !addresses(grain).is_empty());
-    let columns = if addressed { &ADDRESSED } else { &COLUMNS };
-    Grid::new(columns, grains.iter().map(|grain| row(grain, theme)).collect())
+    let columns = COLUMNS.map(|column| match column.key {
+        "address" => Column { wide: !addressed, ..column },
+        _ => column,
+    });
+    Grid::new(&columns, grains.iter().map(|grain| row(grain, theme)).collect())
 }
 
 /// Returns the table of `ls --trashed`. Several grains in the trash can have the same name.
 pub(crate) fn trash(grains: &[GrainView], clock: &LocalClock, theme: Theme) -> Grid {
-    let time = |at: Option<Timestamp>| {
-        at.map_or_else(|| Cell::empty(theme), |at| Cell::raw(clock.format_time(at), at))
-    };
+    let time = |at| Cell::time(at, clock, theme);
     let rows = grains.iter().map(|grain| {
         let until = grain.status.trashed_until;
         let removed = until.map(|until| until - TRASH_KEPT);
@@ -135,10 +126,7 @@ fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {
         Cell::new(labels(&grain.metadata.labels)),
         Cell::new(grain.metadata.id.as_deref().unwrap_or_default()),
         Cell::new(grain.spec.template.to_string()),
-        match addresses(grain) {
-            none if none.is_empty() => Cell::empty(theme),
-            some => Cell::new(some),
-        },
+        Cell::or_empty(addresses(grain), theme),
     ]
 }
 
@@ -190,8 +178,7 @@ pub(super) fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
     if copies.is_empty() {
         return Cell::empty(theme);
     }
-    let lacks_data =
-        status.conditions.iter().any(|condition| condition.reason == ConditionReason::NotCopied);
+    let lacks_data = has_reason(status, ConditionReason::NotCopied);
     let has_problem = |copy: &CopyView| !copy.reachable || copy.problem.is_some() || lacks_data;
     let text = copies.iter().map(|copy| {
         let lag = match sync::is_copy(status, copy) {

@@ -3,8 +3,10 @@
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell as TableCell, CellAlignment, ContentArrangement, Table};
 use scrap_schema::strict::nearest;
+use scrap_schema::time::Timestamp;
+use scrap_schema::unit::Bytes;
 
-use super::text::{Theme, Tone, clean};
+use super::text::{LocalClock, Theme, Tone, clean, short_size};
 use crate::cli::ListArgs;
 use crate::failure::{CommandFailure, Result};
 
@@ -66,6 +68,21 @@ impl Cell {
     /// Creates a cell with the text of a value, or an empty one.
     pub(crate) fn optional(value: Option<impl ToString>, theme: Theme) -> Self {
         value.map_or_else(|| Self::empty(theme), |value| Self::new(value.to_string()))
+    }
+
+    /// Creates a cell with a text, or an empty cell if the text is empty.
+    pub(crate) fn or_empty(text: String, theme: Theme) -> Self {
+        if text.is_empty() { Self::empty(theme) } else { Self::new(text) }
+    }
+
+    /// Creates a cell with a local time, or an empty one.
+    pub(crate) fn time(at: Option<Timestamp>, clock: &LocalClock, theme: Theme) -> Self {
+        at.map_or_else(|| Self::empty(theme), |at| Self::raw(clock.format_time(at), at))
+    }
+
+    /// Creates a cell with a size, or an empty one.
+    pub(crate) fn size(size: Option<Bytes>, theme: Theme) -> Self {
+        size.map_or_else(|| Self::empty(theme), |size| Self::raw(short_size(size), size.get()))
     }
 
     /// Sets the tone.

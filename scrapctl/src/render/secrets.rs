@@ -15,10 +15,9 @@ const COLUMNS: &[Column] = &[
 /// Returns the table of `secret ls`.
 pub(crate) fn grid(secrets: &[SecretView], clock: &LocalClock, theme: Theme) -> Grid {
     let row = |secret: &SecretView| {
-        let grains = join_names(&secret.grains);
         vec![
             Cell::new(secret.name.as_str()).tone(Tone::Strong),
-            if grains.is_empty() { Cell::empty(theme) } else { Cell::new(grains) },
+            Cell::or_empty(join_names(&secret.grains), theme),
             Cell::new(&secret.by),
             Cell::raw(clock.ago(secret.set), secret.set),
         ]

@@ -51,14 +51,11 @@ pub(crate) fn selection(snapshots: Vec<SnapshotView>, clock: &LocalClock) -> Vec
 pub(crate) fn grid(snapshots: &[SnapshotView], clock: &LocalClock, theme: Theme) -> Grid {
     let rows = snapshots.iter().map(|snapshot| {
         let created = snapshot.created;
-        let written = snapshot
-            .written
-            .map_or_else(|| Cell::empty(theme), |size| Cell::raw(short_size(size), size.get()));
         vec![
             Cell::new(snapshot.guid.to_string()).tone(Tone::Strong),
             Cell::raw(clock.format_time(created), created),
             Cell::raw(clock.age(created), clock.now.since(created).ms()),
-            written,
+            Cell::size(snapshot.written, theme),
             Cell::new(purpose(snapshot.purpose)),
             Cell::optional(snapshot.name.as_ref(), theme),
             Cell::new(join_names(&snapshot.nodes)),

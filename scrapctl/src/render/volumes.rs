@@ -25,9 +25,7 @@ pub(crate) fn grid(volumes: &[VolumeView], theme: Theme) -> Grid {
     let row = |volume: &VolumeView| {
         let (spec, status, stored) =
             (&volume.spec, &volume.status, GrainView::from(volume.clone()));
-        let text = |text: Option<String>| {
-            text.filter(|it| !it.is_empty()).map_or_else(|| Cell::empty(theme), Cell::new)
-        };
+        let adopted = spec.adopt.as_ref().map(|it| format!("{}:{}", it.node, it.dataset));
         let used = status.usage.map(|it| {
             Cell::raw(
                 spec.size.map_or_else(|| short_size(it.disk), |size| used_and_total(it.disk, size)),
@@ -41,10 +39,10 @@ pub(crate) fn grid(volumes: &[VolumeView], theme: Theme) -> Grid {
             used.unwrap_or_else(|| Cell::empty(theme)),
             grains::copies_cell(status, theme),
             Cell::new(spec.policy.as_str()),
-            text(Some(users(&status.used_by))),
-            text(spec.adopt.as_ref().map(|it| format!("{}:{}", it.node, it.dataset))),
+            Cell::or_empty(users(&status.used_by), theme),
+            Cell::optional(adopted, theme),
             Cell::new(labels(&volume.metadata.labels)),
-            text(volume.metadata.id.clone()),
+            Cell::or_empty(volume.metadata.id.clone().unwrap_or_default(), theme),
         ]
     };
     Grid::new(&COLUMNS, volumes.iter().map(row).collect())
