@@ -233,10 +233,10 @@ fn severity_of_removal(grain: &Grain) -> Severity {
 
 /// Returns the operation that creates this grain, if it is still in progress. A user cancels it by removing the grain.
 fn running_create_operation(change: &StateChange<'_>, grain: &Grain) -> Option<OperationId> {
-    let operation = change.cluster.operations.get(&grain.operation?)?;
+    let operation = change.cluster.running_operation(grain.operation?)?;
     let makes =
         matches!(operation.work, Work::Create { .. } | Work::Clone { .. } | Work::Fork { .. });
-    (makes && !operation.state.is_final()).then_some(operation.id)
+    makes.then_some(operation.id)
 }
 
 fn abort_creation(change: &mut StateChange<'_>, operation: OperationId) -> Result<(), Refusal> {

@@ -32,9 +32,7 @@ pub(super) fn begin_migration(
         return Err(Refusal::out_of_date("another operation works on the grain"));
     }
     change.node(to)?;
-    let running = change.cluster.operations.get(&operation);
-    let running = running.filter(|running| !running.state.is_final());
-    let drain = match running.map(|running| &running.work) {
+    let drain = match change.cluster.running_operation(operation).map(|running| &running.work) {
         Some(Work::Migrate { grain, .. }) if *grain == id => false,
         Some(Work::Drain { node }) if grain.owner == Some(*node) => true,
         Some(_) | None => {
@@ -111,11 +109,8 @@ pub(super) fn quiesce(
 /// Returns whether the operation migrates or promotes a single grain. A drain has many grains in different phases, and
 /// only shows the phase "move".
 pub(super) fn is_move(cluster: &Cluster, operation: OperationId) -> bool {
-    let operation = cluster.operations.get(&operation);
-    operation.is_some_and(|running| {
-        matches!(running.work, Work::Migrate { .. } | Work::Promote { .. })
-            && !running.state.is_final()
-    })
+    let running = cluster.running_operation(operation);
+    running.is_some_and(|it| matches!(it.work, Work::Migrate { .. } | Work::Promote { .. }))
 }
 
 pub(super) fn abort(

@@ -197,8 +197,7 @@ pub(super) fn undrain(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcom
     let Some(operation) = node.drain else {
         return Ok(Outcome::Unchanged);
     };
-    let running = change.cluster.operations.get(&operation);
-    if let Some(operation) = running.filter(|operation| !operation.state.is_final()) {
+    if let Some(operation) = change.cluster.running_operation(operation) {
         return Err(Refusal::busy("node", &node.name, operation.id));
     }
     let node = change.node_mut(id)?;

@@ -227,8 +227,7 @@ fn drain(change: &mut StateChange<'_>, id: OperationId, node: NodeId) -> Result<
     let before = change.node(node)?;
     let name = before.name.clone();
     if let Some(operation) = before.drain {
-        let running = change.cluster.operations.get(&operation);
-        return Err(match running.is_some_and(|operation| !operation.state.is_final()) {
+        return Err(match change.cluster.running_operation(operation).is_some() {
             true => Refusal::busy("node", &name, operation),
             false => Refusal::drained(name),
         });

@@ -116,10 +116,7 @@ fn interrupt(
     from: Option<NodeId>,
     operation: OperationId,
 ) -> Result<(), Refusal> {
-    let Some(running) = change.cluster.operations.get(&operation) else { return Ok(()) };
-    if running.state.is_final() {
-        return Ok(());
-    }
+    let Some(running) = change.cluster.running_operation(operation) else { return Ok(()) };
     let ends = match running.work {
         // A snapshot of the copy would not contain the requested state.
         Work::Migrate { .. }

@@ -125,9 +125,7 @@ fn advance_epochs(
 }
 
 fn report_waiting_grains(change: &mut StateChange<'_>, node: NodeId) {
-    let lost = change.cluster.grains.values().filter(|grain| {
-        grain.trashed_until.is_none() && grain.owner.is_some_and(|owner| owner != node)
-    });
+    let lost = change.cluster.live_grains().filter(|it| it.owner.is_some_and(|it| it != node));
     let mut names: Vec<String> = lost.map(|grain| grain.name.to_string()).collect();
     if names.is_empty() {
         return;

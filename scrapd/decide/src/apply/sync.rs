@@ -99,7 +99,8 @@ pub(super) fn check_supported(
     spec: &GrainSpec,
     policy: &Policy,
 ) -> Result<(), Refusal> {
-    if let Some(volume) = cluster.sync_volumes(spec).next() {
+    let mut written = cluster.volumes_named(spec.written_volumes());
+    if let Some(volume) = written.find(|it| cluster.policy_of(it).replicate.is_sync()) {
         check_writer(cluster, name, spec, &volume.name)?;
     }
     if !policy.replicate.is_sync() {

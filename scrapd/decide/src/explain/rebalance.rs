@@ -84,7 +84,7 @@ type Move = (GrainId, NodeId);
 impl<'a> Plan<'a> {
     fn new(present: PlannerInput<'a>, detours: BTreeSet<Move>) -> Self {
         let (cluster, observed) = (present.cluster, present.observed);
-        let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
+        let online = cluster.online_nodes();
         let mut nodes: BTreeMap<NodeId, NodeUse> = online
             .filter_map(|node| Some((node.id, NodeUse::new(node, observed.nodes.get(&node.id)?))))
             .collect();

@@ -35,8 +35,7 @@ pub(crate) fn moving(cluster: &Cluster) -> BTreeMap<OperationId, BTreeSet<GrainI
 }
 
 fn running(view: PlannerInput<'_>, node: NodeId) -> Option<&Operation> {
-    let drain = view.cluster.nodes.get(&node)?.drain?;
-    view.cluster.operations.get(&drain).filter(|operation| !operation.state.is_final())
+    view.cluster.running_operation(view.cluster.nodes.get(&node)?.drain?)
 }
 
 /// Begins the migration of a grain whose node is being drained. Returns whether the grain needs no other decision in

@@ -191,10 +191,7 @@ fn obstacle(
     operation: OperationId,
 ) -> Option<String> {
     let returns = goes_back(view, grain, operation);
-    let cancelled = view.cluster.operations.get(&operation).is_none_or(|operation| {
-        operation.cancel_requested && !returns || operation.state.is_final()
-    });
-    if cancelled {
+    if view.cluster.running_operation(operation).is_none_or(|it| it.cancel_requested && !returns) {
         return Some("cancelled".to_owned());
     }
     let gone = |node: NodeId| {

@@ -185,7 +185,7 @@ fn needed_by_operations(cluster: &Cluster, grain: &Grain, data: &DataFacts) -> B
     // The last state of an operation that still runs.
     for snapshot in &data.snapshots {
         if let Purpose::Final(operation) = &snapshot.name.purpose
-            && cluster.operations.get(operation).is_some_and(|it| !it.state.is_final())
+            && cluster.running_operation(*operation).is_some()
         {
             needed.insert(snapshot.guid);
         }

@@ -89,8 +89,8 @@ pub fn check_invariants(cluster: &Cluster) -> Vec<Contradiction> {
     }
     check_allocations(cluster, &mut found);
     for orphan in cluster.orphans.values() {
-        let running = |id| cluster.operations.get(&id).is_some_and(|it| !it.state.is_final());
-        if let Some(operation) = orphan.discard.filter(|id| !running(*id)) {
+        let has_ended = |id: &OperationId| cluster.running_operation(*id).is_none();
+        if let Some(operation) = orphan.discard.filter(has_ended) {
             let grain = orphan.key.grain;
             found.push(Contradiction::StaleDiscard { grain, operation });
         }
@@ -217,10 +217,7 @@ fn stage(cluster: &Cluster, grain: &Grain, found: &mut Vec<Contradiction>) {
     if of.is_some() && of != grain.operation {
         found.push(Contradiction::StageOfOther { grain: id });
     }
-    if let Some(operation) = grain.operation {
-        let running = cluster.operations.get(&operation);
-        if running.is_none_or(|running| running.state.is_final()) {
-            found.push(Contradiction::StaleGrainOperation { grain: id, operation });
-        }
+    if let Some(operation) = grain.operation.filter(|id| cluster.running_operation(*id).is_none()) {
+        found.push(Contradiction::StaleGrainOperation { grain: id, operation });
     }
 }

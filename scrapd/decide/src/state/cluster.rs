@@ -207,6 +207,20 @@ impl Cluster {
         self.operations.values().filter(|operation| !operation.state.is_final())
     }
 
+    /// Returns an operation, unless it has ended.
+    pub(crate) fn running_operation(&self, id: OperationId) -> Option<&Operation> {
+        self.operations.get(&id).filter(|operation| !operation.state.is_final())
+    }
+
+    /// Returns the grains and volumes outside the trash.
+    pub(crate) fn live_grains(&self) -> impl Iterator<Item = &Grain> {
+        self.grains.values().filter(|grain| grain.trashed_until.is_none())
+    }
+
+    pub(crate) fn online_nodes(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter(|node| node.liveness.is_online())
+    }
+
     /// Returns the operation that works on a grain.
     pub(crate) fn operation_of(&self, grain: &Grain) -> Option<&Operation> {
         self.operations.get(&grain.operation?)
@@ -256,8 +270,7 @@ impl Cluster {
     /// Returns the grain that had this name until a user renamed it.
     #[must_use]
     pub fn grain_formerly_named(&self, name: &Name) -> Option<&Grain> {
-        let mut live = self.grains.values().filter(|grain| grain.trashed_until.is_none());
-        live.find(|grain| grain.former_names.contains(name))
+        self.live_grains().find(|grain| grain.former_names.contains(name))
     }
 
     /// Returns the node with this name. The name with which a renamed node has joined is valid, too.
@@ -401,8 +414,7 @@ impl Cluster {
 
     /// Rebuilds the derived fields after the rows are loaded.
     pub fn derive(&mut self) {
-        let live = self.grains.values().filter(|grain| grain.trashed_until.is_none());
-        self.names = live.map(|grain| (grain.name.clone(), grain.id)).collect();
+        self.names = self.live_grains().map(|grain| (grain.name.clone(), grain.id)).collect();
     }
 
     /// Returns the keys of all rows, in order.

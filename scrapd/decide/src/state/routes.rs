@@ -38,10 +38,6 @@ impl Route<'_> {
     }
 }
 
-fn present_grains(cluster: &Cluster) -> impl Iterator<Item = &Grain> {
-    cluster.grains.values().filter(|grain| grain.trashed_until.is_none())
-}
-
 /// Returns the addresses of a grain in its first network.
 pub fn addresses(grain: &Grain) -> impl Iterator<Item = IpAddr> + use<> {
     let has_network = grain.spec.network.is_some();
@@ -55,7 +51,7 @@ fn same_family(grain: &Grain, other: IpAddr) -> Option<IpAddr> {
 /// Returns the proxy of the cluster.
 #[must_use]
 pub fn proxy(cluster: &Cluster) -> Option<(&Grain, &ProxySpec)> {
-    present_grains(cluster).find_map(|grain| Some((grain, grain.spec.proxy.as_ref()?)))
+    cluster.live_grains().find_map(|grain| Some((grain, grain.spec.proxy.as_ref()?)))
 }
 
 /// Returns the names of one grain. A grain in the trash has none.
@@ -185,7 +181,7 @@ fn reachable_addresses(client: &Grain, server: &Grain) -> impl Iterator<Item = I
 #[must_use]
 pub fn known_names(cluster: &Cluster, grain: &Grain) -> Vec<String> {
     let mut lines = Vec::new();
-    for other in present_grains(cluster).filter(|other| other.id != grain.id) {
+    for other in cluster.live_grains().filter(|other| other.id != grain.id) {
         let line = |address| format!("{address}\t{}.{GRAIN_DOMAIN}", other.name);
         lines.extend(reachable_addresses(grain, other).map(line));
     }

@@ -127,8 +127,8 @@ pub fn backup_series(input: &ViewInput<'_>) -> Vec<BackupSeriesView> {
     all
 }
 
-fn grains_of_users(cluster: &Cluster) -> impl Iterator<Item = &Grain> {
-    cluster.grains.values().filter(|grain| grain.trashed_until.is_none() && !grain.backups.is_test)
+pub(super) fn grains_of_users(cluster: &Cluster) -> impl Iterator<Item = &Grain> {
+    cluster.live_grains().filter(|grain| !grain.backups.is_test)
 }
 
 /// Returns the oldest backup, the oldest restore test, and the grains that lack one of them.

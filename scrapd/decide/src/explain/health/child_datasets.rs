@@ -23,7 +23,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
             .map(|text| about_grain(FindingCode::DataNotCopied, grain, text))
             .collect::<Vec<_>>()
     };
-    let grains = input.cluster.grains.values().filter(|grain| grain.trashed_until.is_none());
+    let grains = input.cluster.live_grains();
     let mut notices: Vec<Finding> = grains.flat_map(describe).collect();
     notices.sort_by(|one, other| one.message.cmp(&other.message));
     notices

@@ -46,13 +46,8 @@ const NEARLY_FULL_PERCENT: u64 = 90;
 /// Returns the health of the cluster.
 #[must_use]
 pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
-    let grains: Vec<(&Grain, GrainState)> = input
-        .cluster
-        .grains
-        .values()
-        .filter(|grain| grain.trashed_until.is_none() && !grain.backups.is_test)
-        .map(|grain| (grain, grain_state(input, grain)))
-        .collect();
+    let grains = backups::grains_of_users(input.cluster);
+    let grains: Vec<_> = grains.map(|grain| (grain, grain_state(input, grain))).collect();
     let mut reasons = reasons(input, &grains);
     reasons.iter_mut().for_each(|it| it.message = input.cluster.with_nouns(&it.message));
     // The sort is stable, so reasons of the same severity keep their order.
@@ -65,12 +60,7 @@ pub fn cluster_status(input: &ViewInput<'_>) -> ClusterStatus {
     // A new leader counts only nodes that have reported to it.
     let unanswered = nodes_without_report(input);
     let surely = |node: NodeId| !unanswered.contains(&node);
-    let online = input
-        .cluster
-        .nodes
-        .values()
-        .filter(|node| node.liveness.is_online() && surely(node.id))
-        .count();
+    let online = input.cluster.online_nodes().filter(|node| surely(node.id)).count();
     let running = grains
         .iter()
         .filter(|(grain, state)| is_responding(grain, *state) && grain.owner.is_some_and(surely))
@@ -93,7 +83,7 @@ fn nodes_without_report(input: &ViewInput<'_>) -> BTreeSet<NodeId> {
     if !input.raft.leads || listening > input.cluster.timing().suspect {
         return BTreeSet::new();
     }
-    let online = input.cluster.nodes.values().filter(|node| node.liveness.is_online());
+    let online = input.cluster.online_nodes();
     online.map(|node| node.id).filter(|node| !input.has_full_report(*node)).collect()
 }
 
@@ -162,7 +152,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
             reasons.push(finding.since(node.liveness.last_contact()));
         }
     }
-    for node in input.cluster.nodes.values().filter(|node| node.liveness.is_online()) {
+    for node in input.cluster.online_nodes() {
         let finding = |(code, text)| Finding::new(code, subjects("nodes", [&node.name]), text);
         reasons.extend(host_problems(input, node).into_iter().map(finding));
     }

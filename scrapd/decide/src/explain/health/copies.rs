@@ -43,8 +43,7 @@ pub fn lacks_only_nodes(input: &ViewInput<'_>, blocked: &Blocked) -> bool {
 pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let (mut unwanted, mut without, mut fewer) = (Vec::new(), Vec::new(), Vec::new());
     let mut stranded: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let grains = input.cluster.grains.values();
-    for grain in grains.filter(|grain| grain.trashed_until.is_none() && grain.has_dataset) {
+    for grain in input.cluster.live_grains().filter(|grain| grain.has_dataset) {
         if !grain.standbys.is_empty() && !runs_elsewhere(input.cluster, grain) {
             let needed = needed_node(input.cluster, grain);
             stranded.entry(needed).or_default().push(grain.name.to_string());

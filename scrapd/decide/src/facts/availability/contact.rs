@@ -59,8 +59,7 @@ impl ContactTracker {
 /// Returns the longest time without contact between the leader and an online node.
 #[must_use]
 pub fn longest_silence(cluster: &Cluster, observed: &Observed, now: BootTime) -> Option<Span> {
-    let online = cluster.nodes.values().filter(|node| node.liveness.is_online());
-    online.map(|node| observed.silence(node.id, node.boot, now)).max()
+    cluster.online_nodes().map(|node| observed.silence(node.id, node.boot, now)).max()
 }
 
 /// Returns the commands that extend the outages on nodes that have never reported to this leader.

@@ -114,11 +114,7 @@ pub(super) fn must_yield(cluster: &Cluster, now: Timestamp) -> bool {
     let moves = |work: &Work| {
         matches!(work, Work::Migrate { .. } | Work::Failover { .. } | Work::Drain { .. })
     };
-    cluster.operations.values().any(|operation| {
-        !operation.state.is_final()
-            && moves(&operation.work)
-            && now.since(operation.created) < YIELD_FOR
-    })
+    cluster.running_operations().any(|it| moves(&it.work) && now.since(it.created) < YIELD_FOR)
 }
 
 fn may_retry(failure: Option<&BackupFailure>, now: Timestamp) -> bool {

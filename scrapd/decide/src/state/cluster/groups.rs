@@ -77,12 +77,8 @@ impl Cluster {
     /// Returns the topmost volume that has this one among its children.
     #[must_use]
     pub fn parent_of(&self, child: &Grain) -> Option<&Grain> {
-        child.is_volume().then(|| {
-            self.grains
-                .values()
-                .filter(|it| it.is_parent_of(child))
-                .max_by_key(|it| it.children.len())
-        })?
+        let all = child.is_volume().then(|| self.grains.values())?;
+        all.filter(|it| it.is_parent_of(child)).max_by_key(|it| it.children.len())
     }
 
     /// Returns the volume that adopts the dataset directly above that of a child, and thereby renames both.
@@ -114,7 +110,15 @@ impl Cluster {
 
     /// Returns the volumes that a spec mounts.
     pub fn volumes_of<'a>(&'a self, spec: &'a GrainSpec) -> impl Iterator<Item = &'a Grain> {
-        self.with_children(spec.volume_names()).filter_map(|name| self.volume_named(name))
+        self.volumes_named(spec.volume_names())
+    }
+
+    /// Returns the volumes with these names, and their children.
+    pub(crate) fn volumes_named<'a>(
+        &'a self,
+        names: impl IntoIterator<Item = &'a Name>,
+    ) -> impl Iterator<Item = &'a Grain> {
+        self.with_children(names).filter_map(|name| self.volume_named(name))
     }
 
     /// Returns whether the names contain a volume or its parent.
@@ -138,12 +142,8 @@ impl Cluster {
         &'a self,
         grain: &'a Grain,
     ) -> impl Iterator<Item = &'a Grain> {
-        let former =
-            self.with_children(&grain.former_volumes).filter_map(|name| self.volume_named(name));
-        let present = self
-            .with_children(grain.spec.written_volumes())
-            .filter_map(|name| self.volume_named(name));
-        present.chain(former.filter(|it| it.owner == grain.owner))
+        let former = self.volumes_named(&grain.former_volumes).filter(|it| it.owner == grain.owner);
+        self.volumes_named(grain.spec.written_volumes()).chain(former)
     }
 
     /// Returns the grains whose processes can have a volume mounted. This includes those in the trash, and those that

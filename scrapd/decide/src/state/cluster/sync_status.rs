@@ -1,7 +1,6 @@
 //! Derives the state of the synchronous replication of a grain from the log and from its policy.
 
 use scrap_schema::api::SyncStatus;
-use scrap_schema::spec::GrainSpec;
 
 use super::{Cluster, Grain};
 
@@ -42,16 +41,6 @@ impl Cluster {
     #[must_use]
     pub fn silenced_by<'a>(&'a self, grain: &'a Grain) -> Option<&'a Grain> {
         self.awaited_by(grain).find(|it| self.sync_status(it) == Some(SyncStatus::Silent))
-    }
-
-    /// Returns the volumes with a synchronous policy to which a spec writes.
-    pub(crate) fn sync_volumes<'a>(
-        &'a self,
-        spec: &'a GrainSpec,
-    ) -> impl Iterator<Item = &'a Grain> {
-        let written =
-            self.with_children(spec.written_volumes()).filter_map(|name| self.volume_named(name));
-        written.filter(|it| self.policy_of(it).replicate.is_sync())
     }
 
     /// Describes the synchronous replication of a grain in a sentence.

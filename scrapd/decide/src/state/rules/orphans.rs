@@ -35,7 +35,7 @@ pub(crate) fn promotion(
     grain: GrainId,
     operation: OperationId,
 ) -> Option<OrphanKey> {
-    let running = cluster.operations.get(&operation).filter(|it| !it.state.is_final())?;
+    let running = cluster.running_operation(operation)?;
     let promotes = matches!(&running.work, Work::Promote { grain: of, .. } if *of == grain);
     if promotes { orphan_of(&running.work) } else { None }
 }
