@@ -2,7 +2,7 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::id::GrainId;
-use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
+use scrap_schema::snapshot::Guid;
 
 use super::change::{EventSubject, StateChange};
 use super::grains::not_trashed;
@@ -33,8 +33,7 @@ pub(super) fn remove(
     if [pending, trial, grain.app.interrupted_restore].contains(&Some(guid)) {
         return Err(Refusal::wrong_state(&grain.name, "being updated, and may need this snapshot"));
     }
-    let recorded = grain.snapshots.iter().find(|snapshot| snapshot.guid == guid);
-    let message = format!("{} of grain {} was removed", describe(guid, recorded), grain.name);
+    let message = format!("{} of grain {} was removed", grain.describe_snapshot(guid), grain.name);
     let grain = change.grain_mut(id)?;
     grain.snapshots.retain(|snapshot| snapshot.guid != guid);
     if grain.removed_snapshots.len() >= REMOVED_MAX {
@@ -50,20 +49,6 @@ pub(super) fn not_removed(grain: &Grain, guid: Guid) -> Result<(), Refusal> {
     match grain.removed_snapshots.contains(&guid) {
         true => Err(Refusal::not_found("snapshot", guid)),
         false => Ok(()),
-    }
-}
-
-fn describe(guid: Guid, recorded: Option<&Snapshot>) -> String {
-    match recorded.map(|snapshot| &snapshot.name.purpose) {
-        Some(Purpose::User(name)) => format!("snapshot {name}"),
-        Some(
-            Purpose::Replication
-            | Purpose::Round
-            | Purpose::Final(_)
-            | Purpose::Orphan
-            | Purpose::Template,
-        )
-        | None => format!("snapshot {guid}"),
     }
 }
 

@@ -9,6 +9,7 @@ use scrap_schema::spec::PROCESS;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use crate::state::cluster::{Grain, Key, Outcome, TemplateState};
 use crate::state::refusal::Refusal;
+use crate::state::rules::join_first;
 
 /// Maximum number of users that a refusal names.
 const NAMED_MAX: usize = 8;
@@ -48,11 +49,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
 
 /// Formats the first few names of a list.
 pub(super) fn several(names: &[String]) -> String {
-    let named: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
-    match names.len().saturating_sub(NAMED_MAX) {
-        0 => named.join(", "),
-        more => format!("{} and {more} more", named.join(", ")),
-    }
+    join_first(names, NAMED_MAX)
 }
 
 /// Returns whether a text can be the name of an architecture or of an operating system.

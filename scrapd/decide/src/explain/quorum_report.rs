@@ -10,6 +10,7 @@ use std::fmt;
 use scrap_schema::id::NodeId;
 
 use crate::state::cluster::{Cluster, LEASE_VOTERS};
+use crate::state::rules::count;
 
 /// The voters of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +77,7 @@ impl Quorum {
 impl fmt::Display for Quorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (answering, needed) = (self.answering, self.needed());
-        let voters = count_with_noun(self.voters, "voter");
+        let voters = count(self.voters, "voter");
         let verb = if answering == 1 { "is online" } else { "are online" };
         let are = if needed == 1 { "is" } else { "are" };
         write!(f, "{answering} of {voters} {verb}, {needed} {are} needed")
@@ -134,12 +135,6 @@ pub fn voters_missing_for_failover(cluster: &Cluster) -> Option<usize> {
     let may_vote = cluster.members().filter(|node| !node.worker).count();
     let missing = LEASE_VOTERS.saturating_sub(may_vote);
     (missing > 0 && cluster.members().count() >= 2).then_some(missing)
-}
-
-/// Formats a number with its noun: `1 voter`, `2 voters`.
-fn count_with_noun(number: usize, what: &str) -> String {
-    let s = if number == 1 { "" } else { "s" };
-    format!("{number} {what}{s}")
 }
 
 #[cfg(test)]

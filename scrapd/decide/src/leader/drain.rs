@@ -16,7 +16,7 @@ use crate::leader::migration;
 use crate::leader::plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::placement::Loads;
 use crate::state::cluster::{Cluster, Grain, Node, Stage};
-use crate::state::rules::data_left_behind;
+use crate::state::rules::{count, data_left_behind};
 
 /// Maximum number of grains of one drain that migrate at the same time. More of them would share the same network link.
 const AT_ONCE: usize = 2;
@@ -119,12 +119,12 @@ fn drain_summary(view: PlannerInput<'_>, node: NodeId) -> String {
     };
     match view.cluster.grains.values().filter(is_copy).count() {
         0 => format!("node {name} is empty and gets no grains until it is undrained"),
-        1 => {
-            format!("node {name} owns no grains; it keeps 1 copy until other copies are up to date")
+        copies => {
+            let copies = count(copies, "copy");
+            format!(
+                "node {name} owns no grains; it keeps {copies} until other copies are up to date"
+            )
         }
-        more => format!(
-            "node {name} owns no grains; it keeps {more} copies until other copies are up to date"
-        ),
     }
 }
 

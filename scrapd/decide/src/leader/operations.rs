@@ -318,18 +318,7 @@ fn restored_state(grain: &Grain, guid: Guid) -> String {
     if let Some(source) = &grain.backups.source {
         return format!("the backup of {} on target {}", source.backup.time, source.target);
     }
-    let known = grain.snapshots.iter().find(|snapshot| snapshot.guid == guid);
-    match known.map(|snapshot| &snapshot.name.purpose) {
-        Some(Purpose::User(name)) => format!("snapshot {name}"),
-        Some(
-            Purpose::Replication
-            | Purpose::Round
-            | Purpose::Final(_)
-            | Purpose::Orphan
-            | Purpose::Template,
-        )
-        | None => format!("snapshot {guid}"),
-    }
+    grain.describe_snapshot(guid)
 }
 
 /// Returns whether the grain is committed as stopped and its owner reports no process of it.

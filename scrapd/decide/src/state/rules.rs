@@ -13,6 +13,7 @@ mod child_datasets;
 mod devices;
 mod failover;
 mod labels;
+mod lists;
 mod network;
 mod operations;
 mod orphans;
@@ -41,6 +42,7 @@ pub(crate) use failover::{
 };
 pub use failover::{sync_copy_after_stop, too_many_nodes_silent};
 pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint, shared_hint};
+pub(crate) use lists::{count, join_first};
 pub(crate) use network::keeps_mac;
 pub use network::{ReservedAddresses, reserved_addresses};
 pub use operations::cancellable;

@@ -8,6 +8,7 @@ use scrap_schema::id::Name;
 
 use super::{Forecast, GrainForecast};
 use crate::leader::plan::BlockedReason;
+use crate::state::rules::join_first;
 
 /// Maximum number of names in one sentence.
 const NAMES_SHOWN: usize = 3;
@@ -36,7 +37,7 @@ impl Forecast {
             match grains.map(|grain| &grain.name).collect::<Vec<_>>().as_slice() {
                 [] => (),
                 [only] => text.push_str(&format!("; {only} {one}")),
-                all => text.push_str(&format!("; {} {many}", join_names(all))),
+                all => text.push_str(&format!("; {} {many}", join_first(all, NAMES_SHOWN))),
             }
         }
         text
@@ -108,16 +109,8 @@ pub fn finding<'a>(
     let causes = causes.into_iter().collect::<Vec<_>>().join(", and ");
     let message = format!(
         "if {failure} is lost, {noun} {} may not fail over: {causes}{more} (`{command}`)",
-        join_names(&names)
+        join_first(&names, NAMES_SHOWN)
     );
     let subjects = names.iter().map(|name| format!("grains/{name}")).collect();
     Some(Finding::new(FindingCode::FailoverAtRisk, subjects, message))
-}
-
-fn join_names(names: &[&Name]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMES_SHOWN).map(|name| name.as_str()).collect();
-    match names.len().saturating_sub(NAMES_SHOWN) {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
 }

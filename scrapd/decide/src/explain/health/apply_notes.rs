@@ -12,6 +12,7 @@ use scrap_schema::unit::Span;
 use super::copies::storing_nodes;
 use super::input::ViewInput;
 use super::limits::above_memory_limit;
+use super::text::count;
 use crate::facts::freshness::needed_loss_limit;
 use crate::state::cluster::Cluster;
 
@@ -109,8 +110,7 @@ fn missing_nodes(before: &Cluster, items: &[ApplyItem], name: &Name) -> Option<S
     let required = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
     let nodes = match possible {
         0 => "no other node".to_owned(),
-        1 => "only 1 other node".to_owned(),
-        several => format!("only {several} other nodes"),
+        some => format!("only {}", count(some, "other node")),
     };
     Some(format!(
         "policy {name} requires {required} of a grain, but {nodes} can keep one; add nodes with: scrapctl node add NAME"

@@ -403,6 +403,12 @@ impl Grain {
         EpochLineage::Whole
     }
 
+    /// Describes a snapshot by the name that a user gave it, or else by its guid.
+    pub(crate) fn describe_snapshot(&self, guid: Guid) -> String {
+        let known = self.snapshots.iter().find(|snapshot| snapshot.guid == guid);
+        format!("snapshot {}", known.map_or_else(|| guid.to_string(), Snapshot::name_or_guid))
+    }
+
     /// Returns whether an epoch started from exactly this snapshot.
     #[must_use]
     pub fn is_base(&self, guid: Guid) -> bool {
