@@ -6,7 +6,7 @@ use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
-use crate::state::cluster::{Disarmed, Key, Outcome};
+use crate::state::cluster::{Disarmed, Outcome};
 use crate::state::refusal::Refusal;
 
 /// Returns the setting of a node or of the whole cluster for a change, with its name for messages.
@@ -20,11 +20,7 @@ fn setting_for_change<'a>(
             let name = format!("node {}", node.name);
             Ok((&mut node.disarmed, name))
         }
-        None => {
-            change.touch(Key::Identity);
-            let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
-            Ok((&mut identity.disarmed, "the cluster".to_owned()))
-        }
+        None => Ok((&mut change.identity_mut()?.disarmed, "the cluster".to_owned())),
     }
 }
 

@@ -138,11 +138,13 @@ impl StateChange<'_> {
         Ok(())
     }
 
-    /// Lets the targets that use a secret try its new value at once.
-    pub(super) fn retry_targets_with(&mut self, secret: &Name) -> Result<(), Refusal> {
-        let users = self.cluster.targets.iter();
-        let users = users.filter(|(_, target)| target.spec.secrets().any(|name| name == secret));
-        let names: Vec<Name> = users.map(|(name, _)| name.clone()).collect();
+    /// Lets the targets that meet a condition try again at once.
+    pub(super) fn retry_targets(
+        &mut self,
+        condition: impl Fn(&TargetState) -> bool,
+    ) -> Result<(), Refusal> {
+        let targets = self.cluster.targets.iter().filter(|(_, target)| condition(target));
+        let names: Vec<Name> = targets.map(|(name, _)| name.clone()).collect();
         names.iter().try_for_each(|name| self.retry_target(name))
     }
 
@@ -163,26 +165,18 @@ impl StateChange<'_> {
 }
 
 fn set_recovery_key(change: &mut StateChange<'_>, sealed: &str) -> Result<Outcome, Refusal> {
-    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
-    identity.recovery_key = Some(sealed.to_owned());
-    change.touch(Key::Identity);
-    for name in change.cluster.targets.keys().cloned().collect::<Vec<_>>() {
-        change.retry_target(&name)?;
-    }
+    change.identity_mut()?.recovery_key = Some(sealed.to_owned());
+    change.retry_targets(|_| true)?;
     let message = "the recovery key was replaced".to_owned();
     change.emit_warning(EventCode::RecoveryKeyReplaced, EventSubject::default(), message);
     Ok(Outcome::Done)
 }
 
 fn set_origin(change: &mut StateChange<'_>, origin: Origin) -> Result<Outcome, Refusal> {
-    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
-    let before = identity.origin.replace(origin);
-    change.touch(Key::Identity);
+    let before = change.identity_mut()?.origin.replace(origin);
     // A later recovery reads the relation from the saved configuration.
     if before.is_some_and(|before| before.relation != origin.relation) {
-        for name in change.cluster.targets.keys().cloned().collect::<Vec<_>>() {
-            change.retry_target(&name)?;
-        }
+        change.retry_targets(|_| true)?;
     }
     Ok(Outcome::Done)
 }

@@ -13,7 +13,7 @@ use scrap_schema::unit::Span;
 
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{
-    Cluster, DaemonVersion, Grain, IdempotentResponse, Key, Node, Outcome,
+    Cluster, DaemonVersion, Grain, IdempotentResponse, Identity, Key, Node, Outcome,
 };
 use crate::state::refusal::Refusal;
 
@@ -82,6 +82,13 @@ impl StateChange<'_> {
             identity.leases = self.index;
             self.changed_rows.insert(Key::Identity);
         }
+    }
+
+    /// Returns the identity of the cluster for a change, and marks its row as changed.
+    pub(crate) fn identity_mut(&mut self) -> Result<&mut Identity, Refusal> {
+        let identity = self.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
+        self.changed_rows.insert(Key::Identity);
+        Ok(identity)
     }
 
     /// Returns a grain.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::GrainDefinition;
 use scrap_schema::event::Severity;
-use scrap_schema::id::{Epoch, GrainId, Name, OperationId};
+use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, Work};
 use scrap_schema::spec::GrainSpec;
 use scrap_schema::time::Timestamp;
@@ -17,7 +17,7 @@ use super::operation_record::{begin, finish_with};
 use super::{app_data, hosts, secrets, shared, sync};
 use crate::state::cluster::{
     AppState, AutoSize, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome,
-    Stage, SyncState,
+    OwnerEpoch, Stage, SyncState,
 };
 use crate::state::refusal::Refusal;
 use crate::state::rules::{has_changed_owner, may_run};
@@ -191,6 +191,20 @@ pub(super) fn create(
     Ok(Outcome::Grain { grain: id, operation: Some(operation) })
 }
 
+/// Gives a clone or a fork its first owner. It starts with a snapshot of `epoch`, so its own epoch must not be lower.
+pub(super) fn place_clone(
+    change: &mut StateChange<'_>,
+    id: GrainId,
+    owner: Option<NodeId>,
+    epoch: Epoch,
+) -> Result<(), Refusal> {
+    let armed = change.cluster.needs_lease(change.grain(id)?);
+    let new = change.grain_mut(id)?;
+    (new.owner, new.epoch, new.armed) = (owner, new.epoch.next().max(epoch), armed);
+    new.epoch_history.extend(owner.map(|node| OwnerEpoch::new(new.epoch, node, None)));
+    Ok(())
+}
+
 pub(super) fn trash(
     change: &mut StateChange<'_>,
     id: GrainId,
@@ -202,16 +216,19 @@ pub(super) fn trash(
     unchanged_since("grain", &grain.name, grain.modified, if_index)?;
     shared::require_unused(change.cluster, grain)?;
     shared::require_at_home(change.cluster, grain)?;
-    let making = running_create_operation(change, grain);
-    if matches!(grain.stage, Stage::Cloning { .. }) {
-        if making.is_none() {
-            not_busy(grain)?;
+    let is_cloning = matches!(grain.stage, Stage::Cloning { .. });
+    match running_create_operation(change, grain) {
+        Some(operation) => {
+            let message = "the grain was removed".to_owned();
+            finish_with(change, operation, OperationState::Cancelled, message)?;
         }
-        return drop_unfinished_clone(change, id, making);
-    }
-    match making {
-        Some(operation) => abort_creation(change, operation)?,
+        None if is_cloning => not_busy(grain)?,
         None => cancel_replaced_operation(change, id)?,
+    }
+    if is_cloning {
+        // The clone has no data yet, so there is nothing to keep in the trash.
+        remove_permanently(change, id)?;
+        return Ok(Outcome::Done);
     }
     let index = change.index;
     let grain = change.grain_mut(id)?;
@@ -237,24 +254,6 @@ fn running_create_operation(change: &StateChange<'_>, grain: &Grain) -> Option<O
     let makes =
         matches!(operation.work, Work::Create { .. } | Work::Clone { .. } | Work::Fork { .. });
     makes.then_some(operation.id)
-}
-
-fn abort_creation(change: &mut StateChange<'_>, operation: OperationId) -> Result<(), Refusal> {
-    let message = "the grain was removed".to_owned();
-    finish_with(change, operation, OperationState::Cancelled, message).map(|_| ())
-}
-
-/// Removes a clone that has no data yet. There is nothing to keep in the trash.
-fn drop_unfinished_clone(
-    change: &mut StateChange<'_>,
-    id: GrainId,
-    operation: Option<OperationId>,
-) -> Result<Outcome, Refusal> {
-    if let Some(operation) = operation {
-        abort_creation(change, operation)?;
-    }
-    remove_permanently(change, id)?;
-    Ok(Outcome::Done)
 }
 
 /// Restarts running grains that lack a change of their spec, as soon as nothing else works on them.

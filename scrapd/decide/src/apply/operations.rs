@@ -7,7 +7,7 @@ use scrap_schema::operation::{Operation, OperationBlocker, OperationState, Phase
 
 use self::allowed::{allowed, require_stable};
 use super::change::{EventSubject, StateChange};
-use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed};
+use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed, place_clone};
 use super::operation_record::{begin, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
@@ -256,29 +256,16 @@ fn clone(
         not_removed(source, snapshot)?;
     }
     let (owner, epoch) = (source.owner, source.epoch);
-    let (snapshot, orphan) = (from.1, None);
-    insert(
-        change,
-        grain,
-        definition,
-        Stage::Cloning { operation: id, from: from.0, snapshot, orphan },
-    )?;
+    let stage = Stage::Cloning { operation: id, from: from.0, snapshot: from.1, orphan: None };
+    insert(change, grain, definition, stage)?;
     begin(change, id, work.clone(), &definition.name, Phase::Data);
-    let armed = change.grain(grain).map(|new| change.cluster.needs_lease(new))?;
     let new = change.grain_mut(grain)?;
     new.operation = Some(id);
     new.backups.is_test = matches!(work, Work::Clone { is_test: true, .. });
     (new.app.has_foreign_data, new.app.architecture) = (architecture.is_some(), architecture);
     // The clone starts on the node of its source, so that no data has to be transferred. The leader migrates it later
     // if an operator requests that.
-    new.owner = owner;
-    // The clone starts with a snapshot of its source, so its epoch must not be lower.
-    new.epoch = new.epoch.next().max(epoch);
-    new.armed = armed;
-    if let Some(node) = owner {
-        new.epoch_history.push(crate::state::cluster::OwnerEpoch::new(new.epoch, node, None));
-    }
-    Ok(())
+    place_clone(change, grain, owner, epoch)
 }
 
 pub(super) fn end(
@@ -293,7 +280,12 @@ pub(super) fn end(
         (false, true) => OperationState::Cancelled,
         (false, false) => OperationState::Succeeded,
     };
-    require_no_active_stage(change.cluster, operation)?;
+    // A stage of the operation ends by itself.
+    let mut grains = change.cluster.grains.values();
+    if let Some(grain) = grains.find(|grain| grain.stage.operation() == Some(operation)) {
+        let why = format!("the operation is still changing grain {}", grain.name);
+        return Err(Refusal::out_of_date(why));
+    }
     finish(change, operation, state, summary)
 }
 
@@ -339,17 +331,6 @@ pub(super) fn record_stalled(
     change.operation_mut(id)?.needs = Some(need.clone());
     change.emit_warning(EventCode::OperationStalled, about, message);
     Ok(Outcome::Done)
-}
-
-/// Refuses to end an operation while a grain is in one of its stages, because this stage ends by itself.
-fn require_no_active_stage(cluster: &Cluster, id: OperationId) -> Result<(), Refusal> {
-    match cluster.grains.values().find(|grain| grain.stage.operation() == Some(id)) {
-        Some(grain) => Err(Refusal::out_of_date(format!(
-            "the operation is still changing grain {}",
-            grain.name
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Ends an operation as failed, because a node cannot do its part. The grain returns to its previous stage.

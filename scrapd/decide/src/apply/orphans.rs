@@ -2,19 +2,17 @@
 
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::GrainDefinition;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::Snapshot;
 
 use super::change::{EventSubject, StateChange};
-use super::grains::insert;
+use super::grains::{insert, place_clone};
 use super::operation_record::{begin, finish_with};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{
-    Cluster, DaemonVersion, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, OwnerEpoch,
-    Stage,
+    Cluster, DaemonVersion, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, Stage,
 };
 use crate::state::refusal::Refusal;
 use crate::state::rules::{
@@ -107,14 +105,9 @@ pub(super) fn created(
         finish_with(change, operation, OperationState::Failed, message)?;
     }
     // The same orphan is listed under a former node of this machine. It is available again under the present one.
-    let orphans = change.cluster.orphans.values();
-    let old = orphans
-        .filter(|old| {
-            is_same_orphan(old, &orphan) && orphan_gone_with(change.cluster, old).is_some()
-        })
-        .map(|old| old.key);
-    let old: Vec<OrphanKey> = old.collect();
-    for old in old {
+    let same = change.cluster.orphans.values().filter(|old| is_same_orphan(old, &orphan));
+    let old = same.filter(|old| orphan_gone_with(change.cluster, old).is_some());
+    for old in old.map(|old| old.key).collect::<Vec<_>>() {
         change.cluster.orphans.remove(&old);
         change.touch(Key::Orphan(old));
     }
@@ -149,29 +142,18 @@ pub(super) fn removed(
     let (grain, node) = (change.cluster.grain_name(key.grain), change.cluster.node_name(key.node));
     let newer = orphan.newer.rounded();
     let subject = format!("orphan of grain {grain} on node {node}, epoch {}", key.epoch);
-    let (code, severity, message) = match head_again {
-        true => (
-            EventCode::OrphanReused,
-            Severity::Info,
-            format!("{subject}, became the data of the grain again"),
-        ),
-        false => (
-            EventCode::OrphanDeleted,
-            Severity::Warning,
-            format!("{subject}, was deleted permanently: {newer} existed only there"),
-        ),
+    let values = Values { epoch: Some(key.epoch), bytes: Some(orphan.newer), ..Values::default() };
+    let about = event_subject(key).with(values);
+    let (state, message) = if head_again {
+        let message = format!("{subject}, became the data of the grain again");
+        change.emit_info(EventCode::OrphanReused, about, message.clone());
+        (OperationState::Failed, message)
+    } else {
+        let message = format!("{subject}, was deleted permanently: {newer} existed only there");
+        change.emit_warning(EventCode::OrphanDeleted, about, message.clone());
+        (OperationState::Succeeded, message)
     };
-    let about = event_subject(key).with(Values {
-        epoch: Some(key.epoch),
-        bytes: Some(orphan.newer),
-        ..Values::default()
-    });
-    change.emit_event(code, severity, about, message.clone());
     if let Some(operation) = orphan.discard {
-        let state = match head_again {
-            true => OperationState::Failed,
-            false => OperationState::Succeeded,
-        };
         finish_with(change, operation, state, message)?;
     }
     Ok(Outcome::Done)
@@ -192,15 +174,8 @@ pub(super) fn fork(
     let stage = Stage::Cloning { operation: id, from: key.grain, snapshot, orphan };
     insert(change, grain, definition, stage)?;
     begin(change, id, work.clone(), &definition.name, Phase::Data);
-    let armed = change.grain(grain).map(|new| change.cluster.needs_lease(new))?;
-    let new = change.grain_mut(grain)?;
-    new.operation = Some(id);
-    new.owner = Some(key.node);
-    // The fork starts with a snapshot of the orphan, so its epoch must not be lower.
-    new.epoch = new.epoch.next().max(key.epoch).max(head.name.epoch);
-    new.armed = armed;
-    new.epoch_history.push(OwnerEpoch::new(new.epoch, key.node, None));
-    Ok(())
+    change.grain_mut(grain)?.operation = Some(id);
+    place_clone(change, grain, Some(key.node), key.epoch.max(head.name.epoch))
 }
 
 /// Orders the node of an orphan to remove it. If the node is gone, the orphan is only removed from the list, because

@@ -15,8 +15,7 @@ use super::operation_record::{enter, finish_with};
 use super::{app_data, moves, orphans, sync};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{
-    Cluster, DaemonVersion, EPOCH_HISTORY_MAX, EpochRejection, FailoverRecord, Grain, Outcome,
-    OwnerEpoch, Stage,
+    Cluster, DaemonVersion, EpochRejection, FailoverRecord, Grain, Outcome, OwnerEpoch, Stage,
 };
 use crate::state::refusal::Refusal;
 use crate::state::rules::{
@@ -71,7 +70,11 @@ fn assign_one(
         return Err(Refusal::out_of_date("the node is not online any more"));
     }
     match cause {
-        AssignCause::Place => require_placeable(grain)?,
+        AssignCause::Place => {
+            if grain.stage != Stage::Unplaced || grain.owner.is_some() || grain.has_dataset {
+                return Err(Refusal::out_of_date("the grain already has an owner"));
+            }
+        }
         AssignCause::Migrate { operation } => released_to(grain, to, *operation, base)?,
         AssignCause::Failover { .. } => check_failover(change.cluster, grain, base)?,
         AssignCause::Promote { operation } => {
@@ -197,9 +200,6 @@ fn change_owner(
     }
     grain.owner = Some(to);
     grain.stage = stage;
-    grain.epoch_rejection = EpochRejection::No;
-    grain.clear_run_state();
-    grain.health_error = None;
     // A node has data of an epoch that its owner rejected later. So that epoch had begun, and its start counts.
     let continued = grain
         .epoch_history
@@ -214,18 +214,8 @@ fn change_owner(
     owner_epoch.shared_until = shared_until;
     // Nodes of version 0.1.0 do not record this, and every node must have the same state.
     owner_epoch.answered = !marks_copies;
-    grain.epoch_history.push(owner_epoch);
-    if grain.epoch_history.len() > EPOCH_HISTORY_MAX {
-        grain.epoch_history.remove(0);
-    }
+    grain.begin_epoch(owner_epoch);
     app_data::follow_owner(change, id, from, mark)
-}
-
-fn require_placeable(grain: &Grain) -> Result<(), Refusal> {
-    if grain.stage == Stage::Unplaced && grain.owner.is_none() && !grain.has_dataset {
-        return Ok(());
-    }
-    Err(Refusal::out_of_date("the grain already has an owner"))
 }
 
 /// Checks that the owner has released the grain to this node, with this last snapshot.

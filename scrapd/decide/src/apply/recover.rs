@@ -10,9 +10,7 @@ use scrap_schema::operation::OperationState;
 use super::change::{EventSubject, StateChange};
 use super::operation_record::finish_with;
 use super::{grains, templates};
-use crate::state::cluster::{
-    EPOCH_HISTORY_MAX, EpochRejection, Liveness, Outcome, OwnerEpoch, Stage, SyncState,
-};
+use crate::state::cluster::{Liveness, Outcome, OwnerEpoch, Stage, SyncState};
 use crate::state::refusal::Refusal;
 
 /// Number of epochs that each generation has. No grain uses that many.
@@ -112,15 +110,9 @@ fn advance_epochs(
     grain.epoch = first_of(generation, grain.epoch);
     let Some(owner) = grain.owner else { return Ok(()) };
     grain.armed = false;
-    grain.epoch_rejection = EpochRejection::No;
     (grain.stage, grain.moves_with) = (Stage::Stable, None);
-    grain.clear_run_state();
-    grain.health_error = None;
     // The epoch continues the data of its owner. A later failover names another base.
-    grain.epoch_history.push(OwnerEpoch::new(grain.epoch, owner, None));
-    if grain.epoch_history.len() > EPOCH_HISTORY_MAX {
-        grain.epoch_history.remove(0);
-    }
+    grain.begin_epoch(OwnerEpoch::new(grain.epoch, owner, None));
     Ok(())
 }
 

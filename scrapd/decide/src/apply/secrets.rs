@@ -27,7 +27,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
             let (sealed, key, set) = (sealed.clone(), key.clone(), change.at);
             let secret = SecretState { sealed, key, by: by.clone(), set };
             change.cluster.secrets.insert(name.clone(), secret);
-            change.retry_targets_with(name)?;
+            change.retry_targets(|target| target.spec.secrets().any(|it| it == name))?;
             (name, "set")
         }
         Command::DeleteSecret { name } => {

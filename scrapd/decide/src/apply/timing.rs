@@ -5,7 +5,7 @@ use scrap_schema::timing::Timing;
 
 use super::change::{EventSubject, StateChange};
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{Key, Outcome, TimingChange};
+use crate::state::cluster::{Outcome, TimingChange};
 use crate::state::refusal::Refusal;
 
 pub(super) fn begin(change: &mut StateChange<'_>, to: Timing) -> Result<Outcome, Refusal> {
@@ -48,9 +48,8 @@ fn store(
     timing: Timing,
     pending: Option<TimingChange>,
 ) -> Result<Outcome, Refusal> {
-    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
+    let identity = change.identity_mut()?;
     (identity.timing, identity.timing_change) = (timing, pending);
-    change.touch(Key::Identity);
     Ok(Outcome::Done)
 }
 

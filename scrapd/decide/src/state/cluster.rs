@@ -52,7 +52,7 @@ pub(crate) use app::{Mark, mark_of};
 pub use backups::{
     AttachedDisk, BackupSource, GrainBackups, Job, Series, SeriesKey, TargetState, Task,
 };
-pub(crate) use epochs::{EPOCH_HISTORY_MAX, EpochLineage};
+pub(crate) use epochs::EpochLineage;
 pub use epochs::{EpochRejection, FailoverRecord, OwnerEpoch, RejectedEpoch};
 pub use grain::{AutoSize, Grain, HealthFailure, HealthRestart, IDS_FIRST, Maintenance};
 pub use key::Key;

@@ -94,10 +94,9 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
     let reused = mutant::is(Mutant::ReusesIds)
         .then(|| free.find(|id| !change.cluster.nodes.contains_key(&NodeId(*id))))
         .flatten();
-    let identity = change.cluster.identity.as_mut().ok_or_else(Refusal::no_cluster)?;
+    let identity = change.identity_mut()?;
     let (id, generation) = (NodeId(reused.unwrap_or(identity.next_node)), identity.generation);
     identity.next_node = identity.next_node.saturating_add(1);
-    change.touch(Key::Identity);
     let node = Node {
         id,
         name: new.name.clone(),

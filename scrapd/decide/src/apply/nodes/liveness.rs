@@ -53,19 +53,12 @@ pub(in crate::apply) fn fence(
     boot: BootId,
 ) -> Result<Outcome, Refusal> {
     let all = change.cluster.timing().ticks;
-    let last_contact = if let Liveness::Suspect { ticks, last_contact } =
-        change.node_in_boot(id, boot)?.liveness
+    if let Liveness::Suspect { ticks, last_contact } = change.node_in_boot(id, boot)?.liveness
         && (ticks >= all || mutant::is(Mutant::NoFence))
     {
-        last_contact
-    } else {
-        return Err(Refusal::out_of_date("the fencing countdown of the node is not over"));
-    };
-    let node = change.node_mut(id)?;
-    node.liveness = Liveness::Fenced { last_contact };
-    let message = format!("node {} is fenced: its lease has expired", node.name);
-    change.emit_critical(EventCode::NodeFenced, EventSubject::node(id), message);
-    Ok(Outcome::Done)
+        return mark_fenced(change, id, last_contact, "its lease has expired");
+    }
+    Err(Refusal::out_of_date("the fencing countdown of the node is not over"))
 }
 
 /// Records that the node's guard has stopped everything that needs the lease, and that nothing more can start under
@@ -82,10 +75,18 @@ pub(in crate::apply) fn confirm_stopped(
     let Liveness::Suspect { last_contact, .. } = node.liveness else {
         return Err(Refusal::out_of_date("the node has no running fencing countdown"));
     };
+    mark_fenced(change, id, last_contact, "no grain runs there under a lease any more")
+}
+
+fn mark_fenced(
+    change: &mut StateChange<'_>,
+    id: NodeId,
+    last_contact: Timestamp,
+    why: &str,
+) -> Result<Outcome, Refusal> {
     let node = change.node_mut(id)?;
     node.liveness = Liveness::Fenced { last_contact };
-    let message =
-        format!("node {} is fenced: no grain runs there under a lease any more", node.name);
+    let message = format!("node {} is fenced: {why}", node.name);
     change.emit_critical(EventCode::NodeFenced, EventSubject::node(id), message);
     Ok(Outcome::Done)
 }

@@ -135,18 +135,13 @@ fn reasons_to_keep(cluster: &Cluster, id: NodeId) -> Vec<String> {
         template.holders.contains(&id)
             && !template.holders.iter().any(|it| *it != id && is_online(*it))
     });
-    reasons.extend(
-        templates.map(|template| {
-            format!("it has the only reachable copy of template {}", template.name)
-        }),
-    );
+    let only_copy = |of: &str, name| format!("it has the only reachable copy of {of} {name}");
+    reasons.extend(templates.map(|template| only_copy("template", &template.name)));
     let last = cluster.grains.values().filter(|grain| {
         let mut places = grain.standbys.iter().copied().chain(grain.owner);
         grain.standbys.contains(&id) && !places.any(|place| place != id && is_online(place))
     });
-    reasons.extend(
-        last.map(|grain| format!("it has the only reachable copy of grain {}", grain.name)),
-    );
+    reasons.extend(last.map(|grain| only_copy("grain", &grain.name)));
     reasons
 }
 

@@ -287,6 +287,16 @@ impl Grain {
         self.former_volumes.clear();
     }
 
+    /// Records that an epoch begins, and clears what applied to the one before.
+    pub(crate) fn begin_epoch(&mut self, epoch: OwnerEpoch) {
+        self.clear_run_state();
+        (self.epoch_rejection, self.health_error) = (EpochRejection::No, None);
+        self.epoch_history.push(epoch);
+        if self.epoch_history.len() > EPOCH_HISTORY_MAX {
+            self.epoch_history.remove(0);
+        }
+    }
+
     /// Marks copies as behind, because they may lack any time of writes. The leader removes the mark when a copy is in
     /// step.
     pub(crate) fn mark_as_behind(&mut self, nodes: &BTreeSet<NodeId>) {
