@@ -262,13 +262,17 @@ impl EventSubject {
         Self { operation: Some(operation), ..Self::default() }
     }
 
+    pub(crate) fn object(collection: &str, name: &Name) -> Self {
+        Self::default().named(collection, name)
+    }
+
     pub(crate) fn target(target: &Name) -> Self {
         Self::backups(target, None)
     }
 
     /// Returns the subject for the backups of a grain on a target, or for the target itself.
     pub(crate) fn backups(target: &Name, grain: Option<GrainId>) -> Self {
-        let about = grain.map_or_else(|| Self::default().named("targets", target), Self::grain);
+        let about = grain.map_or_else(|| Self::object("targets", target), Self::grain);
         about.with(Values { target: Some(target.clone()), ..Values::default() })
     }
 

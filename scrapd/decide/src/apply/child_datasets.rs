@@ -1,7 +1,6 @@
 //! Reports of nodes about datasets that administrators have created below those of grains.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::event::Severity;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::ChildDatasets;
 
@@ -27,25 +26,21 @@ pub(super) fn record(
         Some(datasets) => all.insert(node, datasets.clone()),
         None => all.remove(&node),
     };
-    let (code, severity, message) = match datasets {
-        // Only their size has changed.
-        Some(now) if before.as_ref().is_some_and(|before| before.names == now.names) => {
-            return Ok(Outcome::Done);
-        }
-        Some(now) => (
-            EventCode::DataNotCopied,
-            Severity::Warning,
-            format!(
-                "grain {name}: {now} on node {node_name} is not copied to other nodes, because SCRAP did not create it"
-            ),
-        ),
-        None => (
-            EventCode::AllDataCopied,
-            Severity::Info,
-            format!("grain {name}: node {node_name} has no data any more that is not copied"),
-        ),
-    };
     let about = EventSubject { node: Some(node), ..EventSubject::grain(id) };
-    change.emit_event(code, severity, about, message);
+    match datasets {
+        // Only their size has changed.
+        Some(now) if before.as_ref().is_some_and(|before| before.names == now.names) => (),
+        Some(now) => {
+            let message = format!(
+                "grain {name}: {now} on node {node_name} is not copied to other nodes, because SCRAP did not create it"
+            );
+            change.emit_warning(EventCode::DataNotCopied, about, message);
+        }
+        None => {
+            let message =
+                format!("grain {name}: node {node_name} has no data any more that is not copied");
+            change.emit_info(EventCode::AllDataCopied, about, message);
+        }
+    }
     Ok(Outcome::Done)
 }

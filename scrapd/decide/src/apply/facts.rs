@@ -2,7 +2,6 @@
 
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::{Command, RestartTarget};
-use scrap_schema::event::Severity;
 use scrap_schema::id::{Epoch, GrainId, OperationId};
 use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::{Purpose, Snapshot, SnapshotName};
@@ -59,23 +58,18 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
             seen,
         } => {
             let key = OrphanKey { grain: *grain, epoch: *orphan_epoch, node: *node };
-            let (base, newer, used, kept) = (*base, *newer, *used, change.at);
-            let shared_until =
-                shared_until.filter(|_| change.cluster.all_run(DaemonVersion::V0_1_1));
-            let head = head.clone();
-            let (left_on, discard) = (None, None);
-            let stopped = stopped_at(change, &key);
             let orphan = Orphan {
                 key,
-                head,
-                shared_until,
-                stopped,
-                base,
-                newer,
-                used,
-                kept,
-                left_on,
-                discard,
+                head: head.clone(),
+                shared_until: shared_until
+                    .filter(|_| change.cluster.all_run(DaemonVersion::V0_1_1)),
+                stopped: stopped_at(change, &key),
+                base: *base,
+                newer: *newer,
+                used: *used,
+                kept: change.at,
+                left_on: None,
+                discard: None,
             };
             orphans::created(change, orphan, *seen)
         }
@@ -364,32 +358,21 @@ fn health(
             why: why.to_owned(),
             restarted: None,
         });
-        let (code, severity, message) = match health_error {
-            Some(why) => (
-                EventCode::GrainUnhealthy,
-                Severity::Warning,
-                format!("grain {name} is unhealthy on node {node}: {why}"),
-            ),
-            None => (
-                EventCode::GrainHealthy,
-                Severity::Info,
-                format!("grain {name} is healthy again on node {node}"),
-            ),
-        };
-        change.emit_event(code, severity, about.clone(), message);
+        if let Some(why) = health_error {
+            let message = format!("grain {name} is unhealthy on node {node}: {why}");
+            change.emit_warning(EventCode::GrainUnhealthy, about.clone(), message);
+        } else {
+            let message = format!("grain {name} is healthy again on node {node}");
+            change.emit_info(EventCode::GrainHealthy, about.clone(), message);
+        }
     }
     if let Some((target, why)) = restart {
         let (target, why) = (target.clone(), why.to_owned());
-        let message = match &target {
-            RestartTarget::Service(service) => {
-                format!(
-                    "node {node} restarts service {service} in grain {name}, because a health check fails"
-                )
-            }
-            RestartTarget::Grain => {
-                format!("node {node} restarts grain {name}, because a health check fails")
-            }
+        let what = match &target {
+            RestartTarget::Service(service) => format!("service {service} in grain {name}"),
+            RestartTarget::Grain => format!("grain {name}"),
         };
+        let message = format!("node {node} restarts {what}, because a health check fails");
         let grain = change.grain_mut(id)?;
         if let Some(health_error) = &mut grain.health_error {
             health_error.restarted = Some(target.clone());

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
+use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, Summary, Work};
 
 use super::change::{EventSubject, StateChange};
@@ -247,7 +247,7 @@ pub(super) fn end(
 ) -> Result<Outcome, Refusal> {
     let from = starting_migration(change, id, epoch, operation)?;
     let grain = not_started(change.cluster, change.grain(id)?);
-    let (name, owner) = (grain.name.clone(), grain.owner);
+    let (name, owner) = (grain.name.clone(), change.cluster.owner_name(grain));
     let came_back = grain.rolled_back_by == Some(operation);
     let answers = grain.started.is_some() || !grain.should_run();
     let downtime_ms = downtime_ms(change.cluster, grain);
@@ -257,7 +257,6 @@ pub(super) fn end(
     if !is_move(change.cluster, operation) {
         return Ok(Outcome::Done);
     }
-    let owner = owner.map_or_else(String::new, |owner| change.cluster.node_name(owner));
     let (is_there, from) = (change.cluster.is_online(from), change.cluster.node_name(from));
     let shares = !others.is_empty()
         || change.grain(id).is_ok_and(|it| it.shares() || !it.spec.devices.is_empty());
@@ -271,49 +270,25 @@ pub(super) fn end(
     let is_kept = came_back && change.cluster.all_run(DaemonVersion::V0_1_1);
     let why = change.cluster.operations.get(&operation).filter(|_| is_kept);
     let why = why.map(|it| it.summary.message.clone()).filter(|why| !why.is_empty());
-    let (state, message) = match (came_back, answers) {
-        (_, _) if promoted.is_some() => promoted_end(&name, &owner, &from, answers),
-        (false, true) => {
-            (OperationState::Succeeded, format!("grain {name} moved from {from} to {owner}"))
-        }
-        (false, false) => (
-            OperationState::Failed,
-            format!("grain {name} moved to {owner} but did not start there; {stays}"),
-        ),
-        (true, false) => (
-            OperationState::Failed,
-            format!(
-                "grain {name} started neither on {from} nor on {owner}, its present owner; nothing is lost"
-            ),
-        ),
-        (true, true) => (
-            OperationState::Failed,
-            format!(
-                "grain {name} did not start on {from} and moved back to {owner}; nothing is lost"
-            ),
-        ),
-    };
-    let message = if others.is_empty() { message } else { format!("{message}; with it: {others}") };
-    let message = match why {
-        Some(why) => format!("{message}; on {from}: {why}"),
-        None => message,
-    };
-    finish(change, operation, state, &Summary { message, downtime_ms, ..Summary::default() })
-}
-
-/// Returns the result of a promotion.
-fn promoted_end(name: &Name, owner: &str, from: &str, answers: bool) -> (OperationState, String) {
     let orphaned = format!("its previous data is an orphan on {from}");
-    match answers {
-        true => (
-            OperationState::Succeeded,
-            format!("grain {name} continues with the orphan on {owner}; {orphaned}"),
-        ),
-        false => (
-            OperationState::Failed,
-            format!(
-                "grain {name} has the data of the orphan on {owner} but did not start; {orphaned}"
-            ),
-        ),
-    }
+    let result = match (promoted, came_back, answers) {
+        (Some(_), _, true) => format!("continues with the orphan on {owner}; {orphaned}"),
+        (Some(_), _, false) => {
+            format!("has the data of the orphan on {owner} but did not start; {orphaned}")
+        }
+        (None, false, true) => format!("moved from {from} to {owner}"),
+        (None, false, false) => format!("moved to {owner} but did not start there; {stays}"),
+        (None, true, false) => {
+            format!("started neither on {from} nor on {owner}, its present owner; nothing is lost")
+        }
+        (None, true, true) => {
+            format!("did not start on {from} and moved back to {owner}; nothing is lost")
+        }
+    };
+    let has_succeeded = answers && (promoted.is_some() || !came_back);
+    let state = if has_succeeded { OperationState::Succeeded } else { OperationState::Failed };
+    let message = format!("grain {name} {result}");
+    let message = if others.is_empty() { message } else { format!("{message}; with it: {others}") };
+    let message = message + &why.map(|why| format!("; on {from}: {why}")).unwrap_or_default();
+    finish(change, operation, state, &Summary { message, downtime_ms, ..Summary::default() })
 }

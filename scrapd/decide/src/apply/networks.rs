@@ -48,8 +48,7 @@ pub(super) fn put(
         allocation.write_to(change.grain_mut(id)?);
     }
     let message = format!("network {name} was {word}");
-    let about = EventSubject::default().named("networks", name);
-    change.emit_info(EventCode::NetworkPut, about, message);
+    change.emit_info(EventCode::NetworkPut, EventSubject::object("networks", name), message);
     Ok(Outcome::Done)
 }
 
@@ -110,7 +109,6 @@ pub(super) fn delete(
     change.cluster.networks.remove(name);
     change.touch(Key::Network(name.clone()));
     let message = format!("network {name} was removed");
-    let about = EventSubject::default().named("networks", name);
-    change.emit_info(EventCode::NetworkRemoved, about, message);
+    change.emit_info(EventCode::NetworkRemoved, EventSubject::object("networks", name), message);
     Ok(Outcome::Done)
 }

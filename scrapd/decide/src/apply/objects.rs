@@ -70,8 +70,7 @@ pub(super) fn set_status(
 
 fn record(change: &mut StateChange<'_>, key: ObjectKey, code: EventCode, verb: &str) -> Outcome {
     let ((word, plural), name) = (words_of(&key.0), &key.1);
-    let about = EventSubject::default().named(plural, name);
-    change.emit_info(code, about, format!("{word} {name} was {verb}"));
+    change.emit_info(code, EventSubject::object(plural, name), format!("{word} {name} was {verb}"));
     change.touch(Key::Object(key));
     Outcome::Done
 }

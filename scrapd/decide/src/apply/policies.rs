@@ -45,8 +45,7 @@ pub(super) fn put(
         }
     }
     let message = format!("policy {name} was {word}");
-    let about = EventSubject::default().named("policies", name);
-    change.emit_info(EventCode::PolicyPut, about, message);
+    change.emit_info(EventCode::PolicyPut, EventSubject::object("policies", name), message);
     Ok(Outcome::Done)
 }
 
@@ -76,7 +75,6 @@ pub(super) fn delete(
     change.mark_leases_changed();
     change.touch(Key::Policy(name.clone()));
     let message = format!("policy {name} was removed");
-    let about = EventSubject::default().named("policies", name);
-    change.emit_info(EventCode::PolicyRemoved, about, message);
+    change.emit_info(EventCode::PolicyRemoved, EventSubject::object("policies", name), message);
     Ok(Outcome::Done)
 }

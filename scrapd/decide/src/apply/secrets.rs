@@ -54,8 +54,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
     };
     change.touch(Key::Secret(name.clone()));
     let message = format!("secret {name} was {word} by {by}");
-    let about = EventSubject::default().named("secrets", name);
-    change.emit_info(EventCode::SecretChanged, about, message);
+    change.emit_info(EventCode::SecretChanged, EventSubject::object("secrets", name), message);
     Ok(Outcome::Done)
 }
 

@@ -62,13 +62,11 @@ const DESCRIPTION_MAX: usize = 1024;
 
 fn add(change: &mut StateChange<'_>, template: TemplateState) -> Result<Outcome, Refusal> {
     let id = template.id;
-    if let Some(known) = change.cluster.templates.get(&id) {
-        return match known.guid == template.guid {
-            true => Ok(Outcome::Unchanged),
-            false => Err(Refusal::out_of_date("the id of the template is already in use")),
-        };
+    let known = change.cluster.templates.get(&id);
+    if known.is_some_and(|known| known.guid == template.guid) {
+        return Ok(Outcome::Unchanged);
     }
-    if change.cluster.removed_templates.contains(&id) {
+    if known.is_some() || change.cluster.removed_templates.contains(&id) {
         return Err(Refusal::out_of_date("the id of the template is already in use"));
     }
     if change.cluster.template_named(&template.name).is_some() {
@@ -136,13 +134,9 @@ fn template_lost(
     let (name, last) = (template.name.clone(), template.holders.is_empty());
     change.touch(Key::Template(id));
     let where_from = change.cluster.node_name(node);
-    let (severity, message) = match last {
-        false => (Severity::Info, format!("node {where_from} no longer has template {name}")),
-        true => (
-            Severity::Critical,
-            format!("node {where_from} no longer has template {name}, and no other node has it"),
-        ),
-    };
+    let severity = if last { Severity::Critical } else { Severity::Info };
+    let others = if last { ", and no other node has it" } else { "" };
+    let message = format!("node {where_from} no longer has template {name}{others}");
     let about = EventSubject::node(node).named("templates", &name);
     change.emit_event(EventCode::TemplateLost, severity, about, message);
     Ok(Outcome::Done)
@@ -179,7 +173,6 @@ fn remove(
     let message = format!(
         "template {name} was removed: online nodes delete its data now, offline nodes when they are back"
     );
-    let about = EventSubject::default().named("templates", &name);
-    change.emit_info(EventCode::TemplateRemoved, about, message);
+    change.emit_info(EventCode::TemplateRemoved, EventSubject::object("templates", &name), message);
     Ok(Outcome::Done)
 }

@@ -58,8 +58,7 @@ pub(super) fn create(
         ),
         None => format!("token {name} with role {} was created by {by}", grant.role),
     };
-    let about = EventSubject::default().named("tokens", name);
-    change.emit_info(EventCode::TokenCreated, about, message);
+    change.emit_info(EventCode::TokenCreated, EventSubject::object("tokens", name), message);
     Ok(Outcome::Done)
 }
 
@@ -75,8 +74,7 @@ pub(super) fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcom
     change.touch(Key::Token(name.clone()));
     let by = change.by.unwrap_or("the cluster");
     let message = format!("token {name} was revoked by {by}");
-    let about = EventSubject::default().named("tokens", name);
-    change.emit_info(EventCode::TokenRevoked, about, message);
+    change.emit_info(EventCode::TokenRevoked, EventSubject::object("tokens", name), message);
     Ok(Outcome::Done)
 }
 
@@ -93,15 +91,13 @@ pub(super) fn record_failed_attempt(
     }
     token.wrong = token.wrong.saturating_add(1);
     let void = token.wrong >= WRONG_MAX;
-    if void {
-        change.cluster.tokens.remove(name);
-    }
     change.touch(Key::Token(name.clone()));
     if void {
+        change.cluster.tokens.remove(name);
         let message = format!(
             "invitation {name} was revoked: it was used {WRONG_MAX} times with a wrong secret"
         );
-        let about = EventSubject::default().named("tokens", name);
+        let about = EventSubject::object("tokens", name);
         change.emit_warning(EventCode::InvitationRevoked, about, message);
     }
     Ok(Outcome::Done)

@@ -203,11 +203,8 @@ fn record_failed_backup(
     series.requested.take_if(|requested| *requested < job);
     if count_failure(&mut series.failure, error, at, RETRY) {
         let message = format!("the backup of grain {grain_name} to target {name} failed: {error}");
-        change.emit_warning(
-            EventCode::BackupFailed,
-            EventSubject::backups(name, Some(grain)),
-            message,
-        );
+        let about = EventSubject::backups(name, Some(grain));
+        change.emit_warning(EventCode::BackupFailed, about, message);
     }
 }
 
@@ -236,12 +233,8 @@ fn record_backup(
     series.record = SeriesRecord { backups, ..record };
     message.extend(backup.warning.iter().map(|warning| format!(", but {warning}")));
     let severity = if backup.warning.is_some() { Severity::Warning } else { Severity::Info };
-    change.emit_event(
-        EventCode::BackupSucceeded,
-        severity,
-        EventSubject::backups(name, Some(grain)),
-        message,
-    );
+    let about = EventSubject::backups(name, Some(grain));
+    change.emit_event(EventCode::BackupSucceeded, severity, about, message);
 }
 
 fn record_test(

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::CatalogChanges;
-use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 use scrap_schema::snapshot::Guid;
 
 use super::failures::{RETRY, count_failure};
 use crate::apply::change::{EventSubject, StateChange};
-use crate::state::cluster::{AttachedDisk, Cluster, Grain, Key, Series};
+use crate::state::cluster::{AttachedDisk, Grain, Key, Series};
 use crate::state::refusal::Refusal;
 use crate::state::rules::{find_backup, grain_of_series, policy_for, series_id};
 
@@ -81,13 +80,7 @@ pub(super) fn record_result(
     let Some(error) = error else {
         (target.maintained, target.failure) = (Some(at), None);
         if let Some(disk) = disk {
-            let (severity, message) = describe_disk(change.cluster, name, &disk);
-            change.emit_event(
-                EventCode::DiskReleased,
-                severity,
-                EventSubject::target(name),
-                message,
-            );
+            release_disk(change, name, &disk);
         }
         return Ok(());
     };
@@ -98,8 +91,9 @@ pub(super) fn record_result(
     Ok(())
 }
 
-/// Returns the message that a disk can be unplugged, with the grains that it lacks.
-fn describe_disk(cluster: &Cluster, name: &Name, disk: &AttachedDisk) -> (Severity, String) {
+/// Reports that a disk can be unplugged, with the grains that it lacks.
+fn release_disk(change: &mut StateChange<'_>, name: &Name, disk: &AttachedDisk) {
+    let cluster = &*change.cluster;
     let lacks = |grain: &&Grain| {
         let series = cluster.series.get(&(name.clone(), series_id(grain)));
         let mut backups = series.into_iter().flat_map(|series| series.backups());
@@ -110,11 +104,9 @@ fn describe_disk(cluster: &Cluster, name: &Name, disk: &AttachedDisk) -> (Severi
     let lacking = cluster.grains.values().filter(|grain| is_written && lacks(grain));
     let lacking: Vec<&str> = lacking.map(|grain| grain.name.as_str()).collect();
     let message = format!("disk {} of target {name} can be unplugged", disk.name);
-    match lacking.is_empty() {
-        true => (Severity::Info, message),
-        false => (
-            Severity::Warning,
-            format!("{message}, but has no new backup of {}", lacking.join(", ")),
-        ),
+    if lacking.is_empty() {
+        return change.emit_info(EventCode::DiskReleased, EventSubject::target(name), message);
     }
+    let message = format!("{message}, but has no new backup of {}", lacking.join(", "));
+    change.emit_warning(EventCode::DiskReleased, EventSubject::target(name), message);
 }
