@@ -183,7 +183,8 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::SuspendGrain { grain } => battery::suspend(change, *grain),
         Command::ResumeGrain { grain } => battery::resume(change, *grain),
         Command::RecoverCluster { generation, node } => recover::apply(change, *generation, *node),
-        Command::PutSecret { .. } | Command::DeleteSecret { .. } => secrets::apply(change, command),
+        Command::PutSecret { name, sealed, key } => secrets::put(change, name, sealed, key),
+        Command::DeleteSecret { name } => secrets::delete(change, name),
         Command::AppendAuditEntries { node, notes } => Ok(audit::note(change, *node, notes)),
         Command::CreateToken { name, digest, grant } => tokens::create(change, name, digest, grant),
         Command::RevokeToken { name } => tokens::revoke(change, name),
@@ -231,7 +232,12 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
             None => maintenance::end(change, *grain, by.as_deref()),
         },
         Command::Backup(command) => backups::apply(change, command),
-        Command::Apply { .. } => items::apply(change, command),
+        Command::Apply { items, prune, keep_until, unchanged_after } => {
+            if let Some(index) = *unchanged_after {
+                items::require_unchanged(change.cluster, items, prune.as_ref(), index)?;
+            }
+            change.atomically(|change| items::apply(change, items, prune.as_ref(), *keep_until))
+        }
         Command::StartOperation { operation, work, definition } => {
             operations::start(change, *operation, work, definition.as_ref())
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::api::{ApplyAction, ApplyResult};
-use scrap_schema::command::{ApplyItem, Command, GrainDefinition};
+use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::id::{GrainId, Name, OperationId};
 use scrap_schema::kind::words_of;
 use scrap_schema::spec::Labels;
@@ -14,18 +14,8 @@ use super::{backups, grain_spec, grains, networks, nodes, objects, operations, p
 use crate::state::cluster::{Cluster, Grain, Outcome};
 use crate::state::refusal::{IS_RENAMED, Refusal};
 
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
-    let Command::Apply { items, prune, keep_until, unchanged_after } = command else {
-        return Err(Refusal::out_of_date("not a set of objects"));
-    };
-    let prune = prune.as_ref();
-    if let Some(index) = *unchanged_after {
-        require_unchanged(change.cluster, items, prune, index)?;
-    }
-    change.atomically(|change| apply_all(change, items, prune, *keep_until))
-}
-
-fn apply_all(
+/// Applies a set of objects. The caller undoes all steps if one is refused.
+pub(super) fn apply(
     change: &mut StateChange<'_>,
     items: &[ApplyItem],
     prune: Option<&Labels>,
@@ -88,7 +78,7 @@ fn apply_all(
 }
 
 /// Refuses the set if one of its objects was changed after an index.
-fn require_unchanged(
+pub(super) fn require_unchanged(
     cluster: &Cluster,
     items: &[ApplyItem],
     prune: Option<&Labels>,
@@ -136,32 +126,18 @@ fn grain(
     operation: OperationId,
     definition: &GrainDefinition,
 ) -> Result<ApplyResult, Refusal> {
-    let Some(id) = change.cluster.names.get(&definition.name).copied() else {
-        refuse_former_name(change.cluster, &definition.name)?;
-        let outcome = grains::create(change, new_id, operation, definition)?;
-        return Ok(result(definition.kind(), &definition.name, false, &outcome, Some(operation)));
-    };
-    let outcome = grain_spec::update(
-        change,
-        (id, operation),
-        None,
-        &definition.labels,
-        &definition.annotations,
-        &definition.spec,
-    )?;
-    let operation = operations::follow_start(change, id, operation)?;
-    Ok(result(definition.kind(), &definition.name, true, &outcome, operation))
-}
-
-/// Refuses to create a grain with the former name of another one. The manifest is older than the new name, and would
-/// create an empty grain.
-fn refuse_former_name(cluster: &Cluster, name: &Name) -> Result<(), Refusal> {
-    match cluster.grain_formerly_named(name) {
-        Some(renamed) => {
-            Err(Refusal::wrong_state(name, format!("{IS_RENAMED} `{}` now", renamed.name)))
+    let GrainDefinition { name, labels, annotations, spec } = definition;
+    let Some(id) = change.cluster.names.get(name).copied() else {
+        // The manifest is older than the new name, and would create an empty grain.
+        if let Some(renamed) = change.cluster.grain_formerly_named(name) {
+            return Err(Refusal::wrong_state(name, format!("{IS_RENAMED} `{}` now", renamed.name)));
         }
-        None => Ok(()),
-    }
+        let outcome = grains::create(change, new_id, operation, definition)?;
+        return Ok(result(definition.kind(), name, false, &outcome, Some(operation)));
+    };
+    let outcome = grain_spec::update(change, (id, operation), None, labels, annotations, spec)?;
+    let operation = operations::follow_start(change, id, operation)?;
+    Ok(result(definition.kind(), name, true, &outcome, operation))
 }
 
 fn result(

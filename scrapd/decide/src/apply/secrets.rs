@@ -1,7 +1,6 @@
 //! Commands about secrets. The values are encrypted, and this module cannot decrypt them.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 
 use super::change::{EventSubject, StateChange};
@@ -11,51 +10,48 @@ use crate::state::refusal::Refusal;
 /// Maximum number of secrets. All of them are in the memory of every node and in every snapshot of the log.
 const MOST: usize = 500;
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the dispatcher sends only the commands about secrets here"
-)]
-pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, Refusal> {
+pub(super) fn put(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    sealed: &str,
+    key: &str,
+) -> Result<Outcome, Refusal> {
+    let secrets = &change.cluster.secrets;
+    if secrets.len() >= MOST && !secrets.contains_key(name) {
+        let why = format!("there are already {MOST} secrets, which is the maximum");
+        return Err(Refusal::Invalid { why });
+    }
     let by = change.by.unwrap_or("the cluster").to_owned();
-    let (name, word) = match command {
-        Command::PutSecret { name, sealed, key } => {
-            let secrets = &change.cluster.secrets;
-            if secrets.len() >= MOST && !secrets.contains_key(name) {
-                let why = format!("there are already {MOST} secrets, which is the maximum");
-                return Err(Refusal::Invalid { why });
-            }
-            let (sealed, key, set) = (sealed.clone(), key.clone(), change.at);
-            let secret = SecretState { sealed, key, by: by.clone(), set };
-            change.cluster.secrets.insert(name.clone(), secret);
-            change.retry_targets(|target| target.spec.secrets().any(|it| it == name))?;
-            (name, "set")
-        }
-        Command::DeleteSecret { name } => {
-            if !change.cluster.secrets.contains_key(name) {
-                return Err(Refusal::not_found("secret", name));
-            }
-            let mut grains = change.cluster.grains.values();
-            let grain =
-                grains.find(|grain| super::app_data::secrets_of(grain).any(|it| it == name));
-            let mut targets = change.cluster.targets.iter();
-            let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));
-            let target = target.map(|(target, _)| format!("target {target}"));
-            let uses =
-                |it: &&Name| change.cluster.notifier(it).is_some_and(|it| it.0.secret == *name);
-            let notifier = change.cluster.notifier_names().find(uses);
-            let notifier = notifier.map(|notifier| format!("notifier {notifier}"));
-            if let Some(by) = grain.map(Grain::display_name).or(target).or(notifier) {
-                return Err(Refusal::in_use("secret", name, by));
-            }
-            change.cluster.secrets.remove(name);
-            (name, "removed")
-        }
-        _ => return Err(Refusal::out_of_date("not a command about secrets")),
-    };
+    let secret = SecretState { sealed: sealed.to_owned(), key: key.to_owned(), by, set: change.at };
+    change.cluster.secrets.insert(name.clone(), secret);
+    change.retry_targets(|target| target.spec.secrets().any(|it| it == name))?;
+    Ok(record(change, name, "set"))
+}
+
+pub(super) fn delete(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {
+    if !change.cluster.secrets.contains_key(name) {
+        return Err(Refusal::not_found("secret", name));
+    }
+    let mut grains = change.cluster.grains.values();
+    let grain = grains.find(|grain| super::app_data::secrets_of(grain).any(|it| it == name));
+    let mut targets = change.cluster.targets.iter();
+    let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));
+    let target = target.map(|(target, _)| format!("target {target}"));
+    let uses = |it: &&Name| change.cluster.notifier(it).is_some_and(|it| it.0.secret == *name);
+    let notifier = change.cluster.notifier_names().find(uses);
+    let notifier = notifier.map(|notifier| format!("notifier {notifier}"));
+    if let Some(by) = grain.map(Grain::display_name).or(target).or(notifier) {
+        return Err(Refusal::in_use("secret", name, by));
+    }
+    change.cluster.secrets.remove(name);
+    Ok(record(change, name, "removed"))
+}
+
+fn record(change: &mut StateChange<'_>, name: &Name, word: &str) -> Outcome {
     change.touch(Key::Secret(name.clone()));
-    let message = format!("secret {name} was {word} by {by}");
+    let message = format!("secret {name} was {word} by {}", change.by.unwrap_or("the cluster"));
     change.emit_info(EventCode::SecretChanged, EventSubject::object("secrets", name), message);
-    Ok(Outcome::Done)
+    Outcome::Done
 }
 
 /// Refuses a grain or a target that needs missing secrets, because it could never work.
@@ -69,6 +65,7 @@ pub(super) fn require_secrets<'a>(
 
 #[cfg(test)]
 mod tests {
+    use scrap_schema::command::Command;
     use scrap_schema::spec::GrainSpec;
 
     use super::*;
