@@ -37,7 +37,14 @@ impl Allocation {
     ) -> Result<Self, Refusal> {
         let mut allocation = held.map(Self::held).unwrap_or_default();
         allocation.template = template(cluster, held, spec)?;
-        require_link_options(cluster, allocation.template, spec)?;
+        let has_options = |it: &GrainNetwork| it.keep_mac == Some(true) || !it.discovery.is_empty();
+        if super::shared::is_jail(cluster, allocation.template) && spec.networks().any(has_options)
+        {
+            return Err(Refusal::Impossible {
+                why: "`keepMac` and `discovery` work only for containers on Linux".to_owned(),
+                hint: "remove them, or use a template for Linux".to_owned(),
+            });
+        }
         super::shared::require_available(cluster, allocation.template, spec)?;
         if spec.template.is_isolated() {
             allocation.ids = Some(ids(cluster, id, held, spec.ids())?);
@@ -119,24 +126,6 @@ fn keeps_while_running(grain: &Grain, allocation: &Allocation) -> Result<(), Ref
     }
 }
 
-/// Refuses the options of a network that jails lack.
-fn require_link_options(
-    cluster: &Cluster,
-    template: Option<TemplateId>,
-    spec: &GrainSpec,
-) -> Result<(), Refusal> {
-    let is_jail =
-        template.and_then(|id| cluster.templates.get(&id)).is_some_and(|it| it.os == "freebsd");
-    let has_options = |it: &GrainNetwork| it.keep_mac == Some(true) || !it.discovery.is_empty();
-    match is_jail && spec.networks().any(has_options) {
-        true => Err(Refusal::Impossible {
-            why: "`keepMac` and `discovery` work only for containers on Linux".to_owned(),
-            hint: "remove them, or use a template for Linux".to_owned(),
-        }),
-        false => Ok(()),
-    }
-}
-
 /// Keeps the first architecture of an application, from which `otherArchitectures` counts.
 fn require_architecture(held: Option<&Grain>, spec: &GrainSpec) -> Result<(), Refusal> {
     let Some(app) = &spec.app else { return Ok(()) };
@@ -175,10 +164,7 @@ fn template(
         }
     }
     let Some(name) = spec.template.name() else { return Ok(None) };
-    match cluster.template_named(name) {
-        Some(template) => Ok(Some(template.id)),
-        None => Err(Refusal::not_found("template", name)),
-    }
+    Ok(Some(cluster.template_named(name).ok_or_else(|| Refusal::not_found("template", name))?.id))
 }
 
 /// Returns the first id of a grain that needs this many. The grain keeps its range, because its files have these ids.

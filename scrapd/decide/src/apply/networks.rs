@@ -1,8 +1,8 @@
 //! Commands about networks.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::id::{GrainId, Name};
-use scrap_schema::spec::{NetworkSpec, Range};
+use scrap_schema::id::Name;
+use scrap_schema::spec::NetworkSpec;
 
 use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
@@ -26,27 +26,19 @@ pub(super) fn put(
     for grain in users(change.cluster, name) {
         check_address_kept(grain, name, network)?;
     }
-    let state = NetworkState { network: network.clone(), modified: change.index };
-    // Grains of this network may get addresses of a new family. This is calculated on a copy of the state, because one
-    // of them may be refused.
-    let mut after = change.cluster.clone();
-    after.networks.insert(name.clone(), state.clone());
-    let ids: Vec<GrainId> = users(&after, name).map(|grain| grain.id).collect();
-    let mut allocations = Vec::new();
-    for id in ids {
-        let Some(grain) = after.grains.get(&id) else { continue };
-        let allocation = Allocation::of(&after, id, Some(grain), &grain.spec)?;
-        if let Some(grain) = after.grains.get_mut(&id) {
-            allocation.clone().write_to(grain);
-        }
-        allocations.push((id, allocation));
-    }
     let word = if before.is_some() { "changed" } else { "created" };
-    change.cluster.networks.insert(name.clone(), state);
-    change.touch(Key::Network(name.clone()));
-    for (id, allocation) in allocations {
-        allocation.write_to(change.grain_mut(id)?);
-    }
+    // Grains of this network may get addresses of a new family, and one of them may be refused.
+    change.atomically(|change| {
+        let state = NetworkState { network: network.clone(), modified: change.index };
+        change.cluster.networks.insert(name.clone(), state);
+        change.touch(Key::Network(name.clone()));
+        for id in users(change.cluster, name).map(|grain| grain.id).collect::<Vec<_>>() {
+            let grain = change.grain(id)?;
+            let allocation = Allocation::of(change.cluster, id, Some(grain), &grain.spec)?;
+            allocation.write_to(change.grain_mut(id)?);
+        }
+        Ok(Outcome::Done)
+    })?;
     let message = format!("network {name} was {word}");
     change.emit_info(EventCode::NetworkPut, EventSubject::object("networks", name), message);
     Ok(Outcome::Done)
@@ -60,14 +52,9 @@ fn users<'a>(cluster: &'a Cluster, name: &'a Name) -> impl Iterator<Item = &'a G
 
 /// Refuses a network that shares addresses with another one, because two grains could get the same address.
 fn check_no_overlap(cluster: &Cluster, name: &Name, network: &NetworkSpec) -> Result<(), Refusal> {
-    let pools = |network: &NetworkSpec| -> Vec<Range> {
-        network.v4.into_iter().chain(network.v6).collect()
-    };
-    let own_pools = pools(network);
+    let pools = |network: &NetworkSpec| network.v4.into_iter().chain(network.v6);
     for (other, state) in cluster.networks.iter().filter(|(other, _)| *other != name) {
-        let shared = pools(&state.network)
-            .into_iter()
-            .find(|it| own_pools.iter().any(|pool| pool.overlaps(it)));
+        let shared = pools(&state.network).find(|it| pools(network).any(|pool| pool.overlaps(it)));
         if let Some(range) = shared {
             let (network, other, range) = (name.clone(), other.clone(), range.to_string());
             return Err(Refusal::NetworksOverlap { network, other, range });
@@ -84,14 +71,8 @@ fn check_address_kept(grain: &Grain, name: &Name, network: &NetworkSpec) -> Resu
             && network.end_of_excluded_range(address).is_none()
     };
     let mut addresses = grain.addresses_in(name).addresses();
-    match addresses.find(|address| !still_contains(*address)) {
-        Some(address) => Err(Refusal::in_use(
-            "network",
-            name,
-            format!("{} with {address}", grain.display_name()),
-        )),
-        None => Ok(()),
-    }
+    let Some(address) = addresses.find(|it| !still_contains(*it)) else { return Ok(()) };
+    Err(Refusal::in_use("network", name, format!("{} with {address}", grain.display_name())))
 }
 
 pub(super) fn delete(

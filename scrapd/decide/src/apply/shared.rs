@@ -30,11 +30,9 @@ pub(super) fn require_available(
         };
         return Err(Refusal::Impossible { why: format!("there is no volume `{name}`"), hint });
     }
-    let is_jail =
-        template.and_then(|id| cluster.templates.get(&id)).is_some_and(|it| it.os == "freebsd");
     let maps_ids = spec.volumes.iter().any(|it| it.user.or(it.group).is_some());
     let has_other_path = spec.devices.iter().any(|it| DeviceSource::Path(it.target()) != it.source);
-    if is_jail && (maps_ids || has_other_path) {
+    if is_jail(cluster, template) && (maps_ids || has_other_path) {
         return Err(Refusal::Impossible {
             why: "a jail has the user ids of its volumes, and the paths of the devices on its node"
                 .to_owned(),
@@ -43,6 +41,10 @@ pub(super) fn require_available(
         });
     }
     Ok(())
+}
+
+pub(super) fn is_jail(cluster: &Cluster, template: Option<TemplateId>) -> bool {
+    template.and_then(|id| cluster.templates.get(&id)).is_some_and(|it| it.os == "freebsd")
 }
 
 /// Refuses a new volume whose dataset is on an unknown node, or belongs to another volume.
