@@ -48,6 +48,7 @@ enum AuditedObject<'a> {
 )]
 fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<AuditedObject<'a>> {
     let named = |name| cluster.grain_named(name).map(|grain| AuditedObject::Grain(grain.id));
+    let node_named = |name| cluster.node_named(name).map(|node| AuditedObject::Node(node.id));
     match command {
         Command::UpdateGrain { grain, .. }
         | Command::RenameGrain { grain, .. }
@@ -63,11 +64,7 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
         | Command::UndrainNode { node }
         | Command::ConfirmNodeOff { node, .. }
         | Command::RemoveNode { node, .. } => vec![AuditedObject::Node(*node)],
-        Command::AddNode { node, .. } => cluster
-            .node_named(&node.name)
-            .map(|node| AuditedObject::Node(node.id))
-            .into_iter()
-            .collect(),
+        Command::AddNode { node, .. } => Vec::from_iter(node_named(&node.name)),
         Command::Disarm { .. } | Command::Arm { .. } => vec![AuditedObject::Cluster],
         Command::PutPolicy { name, .. } | Command::DeletePolicy { name, .. } => {
             vec![AuditedObject::Policy(name)]
@@ -103,9 +100,7 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
                 ApplyItem::Object { name, object } => {
                     Some(AuditedObject::Object(&object.kind, name))
                 }
-                ApplyItem::Node { name, .. } => {
-                    cluster.node_named(name).map(|node| AuditedObject::Node(node.id))
-                }
+                ApplyItem::Node { name, .. } => node_named(name),
             };
             items.iter().filter_map(item).collect()
         }
@@ -116,27 +111,18 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
 /// Returns a hash of the present configuration of all objects that a command concerns.
 pub(super) fn wanted(cluster: &Cluster, command: &Command) -> Option<String> {
     let of = |about: AuditedObject<'_>| match about {
-        AuditedObject::Grain(id) => cluster.grains.get(&id).and_then(|grain| {
-            digest(&(
-                &grain.name,
-                &grain.labels,
-                &grain.annotations,
-                &grain.spec,
-                grain.trashed_until,
-            ))
-        }),
+        AuditedObject::Grain(id) => {
+            let it = cluster.grains.get(&id)?;
+            digest(&(&it.name, &it.labels, &it.annotations, &it.spec, it.trashed_until))
+        }
         AuditedObject::Node(id) => {
             cluster.nodes.get(&id).and_then(|it| digest(&(&it.labels, &it.spec, it.drain)))
         }
-        AuditedObject::Policy(name) => cluster.policies.get(name).and_then(|it| digest(&it.policy)),
-        AuditedObject::Network(name) => {
-            cluster.networks.get(name).and_then(|it| digest(&it.network))
-        }
-        AuditedObject::Target(name) => cluster.targets.get(name).and_then(|it| digest(&it.spec)),
-        AuditedObject::Object(kind, name) => {
-            cluster.object(kind, name).and_then(|it| digest(&it.object))
-        }
-        AuditedObject::Token(name) => cluster.tokens.get(name).and_then(|it| digest(&it.grant)),
+        AuditedObject::Policy(name) => digest(&cluster.policies.get(name)?.policy),
+        AuditedObject::Network(name) => digest(&cluster.networks.get(name)?.network),
+        AuditedObject::Target(name) => digest(&cluster.targets.get(name)?.spec),
+        AuditedObject::Object(kind, name) => digest(&cluster.object(kind, name)?.object),
+        AuditedObject::Token(name) => digest(&cluster.tokens.get(name)?.grant),
         // The hash covers the encrypted value, so that a reader of the log cannot use it to guess passwords.
         AuditedObject::Secret(name) => cluster.secrets.get(name).and_then(digest),
         AuditedObject::Cluster => digest(&cluster.disarmed(None).is_some()),
@@ -156,12 +142,11 @@ fn describe(cluster: &Cluster, command: &Command) -> String {
         match about {
             AuditedObject::Grain(id) => {
                 let name = cluster.grain_name(id);
-                let complete = match message.contains(&id.to_string()) {
+                message = match message.contains(&id.to_string()) {
                     true => message.replace(&id.to_string(), &name),
                     false if message.contains(&name) => message,
                     false => format!("{message}: grain {name}"),
                 };
-                message = complete;
             }
             AuditedObject::Node(id) => {
                 let name = cluster.node_name(id);
@@ -258,7 +243,7 @@ impl StateChange<'_> {
 /// added, so that a node cannot report for another one.
 pub(super) fn note(change: &mut StateChange<'_>, node: NodeId, notes: &[Note]) -> Outcome {
     let door = format!(" on {}", change.cluster.node_name(node));
-    for (place, note) in notes.iter().take(NOTES_MAX).enumerate() {
+    for (place, note) in (0..).zip(notes.iter().take(NOTES_MAX)) {
         let by = note.by.strip_suffix(&door).unwrap_or(&note.by);
         let note = Note {
             at: note.at.min(change.at),
@@ -267,12 +252,7 @@ pub(super) fn note(change: &mut StateChange<'_>, node: NodeId, notes: &[Note]) -
             refused: note.refused.as_deref().map(truncate),
             times: note.times,
         };
-        change.append_audit_entry(
-            u32::try_from(place).unwrap_or(u32::MAX),
-            note,
-            true,
-            [None, None],
-        );
+        change.append_audit_entry(place, note, true, [None, None]);
     }
     Outcome::Done
 }
