@@ -1,35 +1,27 @@
 //! The disarmed parts of the cluster, and the grains that have not completed the change yet.
 
 use scrap_schema::api::DisarmedView;
-use scrap_schema::codes::{Finding, FindingCode, Values};
+use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::id::Name;
 
 use super::input::ViewInput;
-use super::text::{names, subjects};
+use super::text::{names, subjects, with_end};
 use crate::state::cluster::{Disarmed, Grain};
 
 /// Returns everything that is disarmed: the cluster first, then nodes by number.
 #[must_use]
 pub fn disarmed(input: &ViewInput<'_>) -> Vec<DisarmedView> {
-    let cluster_wide =
-        input.cluster.identity.as_ref().and_then(|identity| identity.disarmed.as_ref());
+    let view = |node: Option<&Name>, disarmed: &Disarmed| {
+        let Disarmed { since, until, by } = disarmed.clone();
+        DisarmedView { node: node.cloned(), since, until, by }
+    };
     let nodes = input.cluster.nodes.values();
-    let nodes = nodes.filter_map(|node| Some((Some(&node.name), node.disarmed.as_ref()?)));
-    cluster_wide
-        .map(|it| (None, it))
-        .into_iter()
-        .chain(nodes)
-        .map(|(node, it)| view(node, it))
-        .collect()
-}
-
-fn view(node: Option<&Name>, disarmed: &Disarmed) -> DisarmedView {
-    let Disarmed { since, until, by } = disarmed.clone();
-    DisarmedView { node: node.cloned(), since, until, by }
+    let nodes = nodes.filter_map(|node| Some(view(Some(&node.name), node.disarmed.as_ref()?)));
+    input.cluster.disarmed(None).map(|it| view(None, it)).into_iter().chain(nodes).collect()
 }
 
 /// Returns the names of some grains in order.
-fn sorted_names(input: &ViewInput<'_>, wanted: impl Fn(&Grain) -> bool) -> Vec<Name> {
+pub(super) fn sorted_names(input: &ViewInput<'_>, wanted: impl Fn(&Grain) -> bool) -> Vec<Name> {
     let grains = input.cluster.grains.values().filter(|grain| wanted(grain));
     let mut names: Vec<Name> = grains.map(|grain| grain.name.clone()).collect();
     names.sort();
@@ -65,8 +57,7 @@ pub fn arming(input: &ViewInput<'_>) -> Vec<Name> {
 
 /// Returns a finding for everything that is disarmed.
 pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
-    let waits: Vec<String> = disarming(input).iter().map(ToString::to_string).collect();
-    let disarmed = disarmed(input);
+    let waits = disarming(input);
     let describe = |entry: &DisarmedView| {
         let subject =
             entry.node.as_ref().map_or("the cluster".to_owned(), |node| format!("node {node}"));
@@ -82,10 +73,7 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
             entry.by
         );
         let finding = Finding::new(FindingCode::Disarmed, subjects("nodes", &entry.node), text);
-        Finding {
-            values: Values { until: entry.until, ..Values::default() },
-            ..finding.since(entry.since)
-        }
+        with_end(finding.since(entry.since), entry.until)
     };
-    disarmed.iter().map(describe).collect()
+    disarmed(input).iter().map(describe).collect()
 }

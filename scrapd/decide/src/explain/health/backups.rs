@@ -9,7 +9,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
-use super::text::{names, subjects};
+use super::text::{about_cluster, names, subjects};
 use crate::leader::backup::{next_job, next_slot};
 use crate::state::cluster::{Cluster, Grain, Job, Series, TargetState, Task};
 use crate::state::rules::{backup_policy, grain_of_series, origin, policy_for, series_id};
@@ -113,12 +113,8 @@ pub fn backup_series(input: &ViewInput<'_>) -> Vec<BackupSeriesView> {
         let backups: Vec<_> = series.flat_map(|series| series.backups().cloned()).collect();
         let status = status(input, &key.0, key.1)?;
         let trashed = grain_of_series(cluster, key.1).is_some_and(|it| it.trashed_until.is_some());
-        (status.next.is_some() || !backups.is_empty()).then_some(BackupSeriesView {
-            id: Some(key.1),
-            trashed,
-            status,
-            backups,
-        })
+        let is_listed = status.next.is_some() || !backups.is_empty();
+        is_listed.then_some(BackupSeriesView { id: Some(key.1), trashed, status, backups })
     };
     let mut all: Vec<BackupSeriesView> = keys.iter().filter_map(view).collect();
     all.sort_by(|a, b| {
@@ -206,21 +202,17 @@ fn describe_job(cluster: &Cluster, target: &TargetState, job: &Job) -> String {
 /// Describes a recovery that has not ended, and the grains that are down until they have their backups.
 fn recovery_reasons(cluster: &Cluster) -> Vec<Finding> {
     let again = "repeat `scrapd recover --from`";
-    let recovery = match origin(cluster) {
-        Some(origin) if !origin.is_complete => Some((
-            FindingCode::RecoveryIncomplete,
-            format!("a recovery has not created all grains yet; if it was interrupted, {again}"),
-        )),
-        Some(origin) if origin.relation == Relation::Duplicate => Some((
-            FindingCode::RecoveryDuplicate,
-            format!(
-                "this cluster was recovered while its original still ran, so a later recovery ignores its backups; to replace the original, switch off its nodes and {again}"
-            ),
-        )),
-        Some(_) | None => None,
-    };
-    let mut reasons =
-        Vec::from_iter(recovery.map(|(code, text)| Finding::new(code, Vec::new(), text)));
+    let mut reasons = Vec::new();
+    if origin(cluster).is_some_and(|origin| !origin.is_complete) {
+        let text =
+            format!("a recovery has not created all grains yet; if it was interrupted, {again}");
+        reasons.push(about_cluster(FindingCode::RecoveryIncomplete, text));
+    } else if origin(cluster).is_some_and(|origin| origin.relation == Relation::Duplicate) {
+        let text = format!(
+            "this cluster was recovered while its original still ran, so a later recovery ignores its backups; to replace the original, switch off its nodes and {again}"
+        );
+        reasons.push(about_cluster(FindingCode::RecoveryDuplicate, text));
+    }
     let is_restored = |it: &&Grain| it.backups.source.is_some() && it.operation.is_some();
     let waiting = grains_of_users(cluster).filter(|it| it.should_run()).filter(is_restored);
     let mut waiting: Vec<String> = waiting.map(|grain| grain.name.to_string()).collect();

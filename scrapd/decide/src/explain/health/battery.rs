@@ -1,10 +1,11 @@
 //! Describes a power failure, and what a node with a low battery waits for.
 
-use scrap_schema::codes::{Finding, FindingCode, Values};
+use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::id::Name;
 
+use super::arm::sorted_names;
 use super::input::{ViewInput, is_stuck};
-use super::text::{count, names, subjects};
+use super::text::{about_cluster, about_node, count, names, subjects, with_end};
 use crate::leader::battery::{is_saved, stop_time};
 use crate::leader::plan::PlannerInput;
 use crate::state::cluster::{Grain, Node};
@@ -31,17 +32,14 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
     if let Some(stop) = stop.filter(|stop| *stop > input.now.wall) {
         let left = stop.since(input.now.wall).rounded_up();
         let text = format!("no node that runs grains has mains power: the grains stop in {left}");
-        let values = Values { until: Some(stop), ..Values::default() };
-        reasons
-            .push(Finding { values, ..Finding::new(FindingCode::PowerFailure, Vec::new(), text) });
+        reasons.push(with_end(about_cluster(FindingCode::PowerFailure, text), Some(stop)));
     }
     for node in input.cluster.members().filter(|node| node.liveness.is_online()) {
         let Some(battery) = node.battery else { continue };
         let (name, since) = (&node.name, input.now.wall.since(battery.since).rounded());
         let low = if battery.low { ", which is low" } else { "" };
         let text = format!("node {name} has run for {since} on its battery{low}");
-        let finding = Finding::new(FindingCode::NodeOnBattery, subjects("nodes", [name]), text);
-        reasons.push(finding.since(battery.since));
+        reasons.push(about_node(FindingCode::NodeOnBattery, name, text).since(battery.since));
     }
     reasons
 }
@@ -61,9 +59,5 @@ pub fn shutdown_waits_for(input: &ViewInput<'_>, node: &Node) -> Vec<Name> {
         grain.owner == Some(node.id) && is_draining && !is_blocked
     };
     let is_outage = is_outage(input.cluster);
-    let waits = |grain: &&Grain| if is_outage { !is_saved(view, grain) } else { is_leaving(grain) };
-    let mut grains: Vec<Name> =
-        input.cluster.grains.values().filter(waits).map(|grain| grain.name.clone()).collect();
-    grains.sort();
-    grains
+    sorted_names(input, |grain| if is_outage { !is_saved(view, grain) } else { is_leaving(grain) })
 }

@@ -1,11 +1,11 @@
 //! The grains whose downtime budget is nearly used up.
 
 use scrap_schema::availability::Month;
-use scrap_schema::codes::{Finding, FindingCode, Values};
+use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
-use super::text::about_grain;
+use super::text::{about_grain, with_end};
 use crate::facts::availability::downtime;
 use crate::state::cluster::Grain;
 
@@ -23,6 +23,5 @@ pub(super) fn budget_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Fin
     let used = used.rounded_up();
     let text =
         format!("grain {name} was down for {used} this month, {share} its budget of {budget}");
-    let values = Values { until: Some(Month::of(input.now.wall).end()), ..Values::default() };
-    Some(Finding { values, ..about_grain(code, grain, text) })
+    Some(with_end(about_grain(code, grain, text), Some(Month::of(input.now.wall).end())))
 }

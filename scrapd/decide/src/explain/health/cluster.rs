@@ -14,7 +14,7 @@ use super::input::{ViewInput, is_stuck};
 use super::limits::memory_warning;
 use super::node::{host_problems, liveness, not_online};
 use super::quorum::quorum_warning;
-use super::text::{about_grain, count, names, subjects};
+use super::text::{about_cluster, about_grain, about_node, count, names, subjects};
 use super::{arm, backups, conditions, sync};
 use crate::state::cluster::{Grain, Stage};
 use crate::state::rules::stopped_since;
@@ -114,15 +114,11 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     let mut reasons = Vec::new();
     if input.raft.leader.is_none() {
         let text = "this node has no contact with a leader: it accepts no changes, and the state of the grains is unknown; if more than half of the voters are lost for good, follow docs/reference/the-majority-is-gone.md";
-        reasons.push(Finding::new(FindingCode::NoLeader, Vec::new(), text.to_owned()));
+        reasons.push(about_cluster(FindingCode::NoLeader, text.to_owned()));
         for (node, address) in &input.raft.unreachable {
             let name = input.node_label(*node);
             let text = format!("node {name} does not answer at {address}");
-            reasons.push(Finding::new(
-                FindingCode::NodeUnreachable,
-                subjects("nodes", [name]),
-                text,
-            ));
+            reasons.push(about_node(FindingCode::NodeUnreachable, name, text));
         }
     }
     let unanswered: Vec<String> =
@@ -130,11 +126,8 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     if !unanswered.is_empty() {
         let text =
             format!("the leader was just elected; waiting for reports from {}", names(&unanswered));
-        reasons.push(Finding::new(
-            FindingCode::AwaitingReports,
-            subjects("nodes", unanswered),
-            text,
-        ));
+        let about = subjects("nodes", unanswered);
+        reasons.push(Finding::new(FindingCode::AwaitingReports, about, text));
     }
     reasons.extend(super::battery::reasons(input));
     for (owner, lost) in lost_by_owner(grains) {
@@ -147,13 +140,12 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
             .iter()
             .any(|(grain, state)| *state == GrainState::Lost && grain.owner == Some(node.id));
         if empty && let Some(text) = not_online(input, node) {
-            let finding =
-                Finding::new(FindingCode::NodeDown, subjects("nodes", [&node.name]), text);
+            let finding = about_node(FindingCode::NodeDown, &node.name, text);
             reasons.push(finding.since(node.liveness.last_contact()));
         }
     }
     for node in input.cluster.online_nodes() {
-        let finding = |(code, text)| Finding::new(code, subjects("nodes", [&node.name]), text);
+        let finding = |(code, text)| about_node(code, &node.name, text);
         reasons.extend(host_problems(input, node).into_iter().map(finding));
     }
     reasons.extend(input.cluster.operations.values().filter_map(|it| stalled_operation(input, it)));
@@ -166,7 +158,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         reasons.extend(memory_warning(input, grain).map(|text| about_grain(code, grain, text)));
     }
     reasons.extend(arm::reasons(input).into_iter().chain(backups::reasons(input)));
-    let at_risk = |text| Finding::new(FindingCode::QuorumAtRisk, Vec::new(), text);
+    let at_risk = |text| about_cluster(FindingCode::QuorumAtRisk, text);
     reasons.extend(quorum_warning(input).map(at_risk));
     reasons.extend(unprotected_grains(input, grains));
     reasons.extend(super::zones::reasons(input));
@@ -231,17 +223,14 @@ fn not_running(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Optio
     }
     match state {
         GrainState::Unhealthy => {
-            let node = grain.owner.map(|owner| input.node_label(owner)).unwrap_or_default();
+            let node = input.cluster.owner_name(grain);
             let problem = conditions::unhealthy_reason(input, grain);
             let text = format!("grain {name} on {node}: {problem}");
             let since = grain.health_error.as_ref().map(|failure| failure.since);
             let severity =
                 if grain.maintenance.is_some() { Severity::Warning } else { Severity::Critical };
-            Some(Finding {
-                severity,
-                since,
-                ..about_grain(FindingCode::GrainUnhealthy, grain, text)
-            })
+            let finding = about_grain(FindingCode::GrainUnhealthy, grain, text);
+            Some(Finding { severity, since, ..finding })
         }
         GrainState::Pending | GrainState::Starting => match waits() {
             Some(held) => {

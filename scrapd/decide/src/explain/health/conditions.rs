@@ -19,6 +19,18 @@ use crate::state::rules::{data_left_behind, failover_obstacle, missing_label};
 
 type ConditionResult = (Option<bool>, Reason, String);
 
+fn met(reason: Reason, message: impl Into<String>) -> ConditionResult {
+    (Some(true), reason, message.into())
+}
+
+fn unmet(reason: Reason, message: impl Into<String>) -> ConditionResult {
+    (Some(false), reason, message.into())
+}
+
+fn unknown(reason: Reason, message: impl Into<String>) -> ConditionResult {
+    (None, reason, message.into())
+}
+
 /// Returns the conditions `Placed`, `Ready`, `Healthy`, `Replicated` and `Protected`.
 #[must_use]
 pub fn conditions(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> Vec<Condition> {
@@ -65,11 +77,11 @@ fn placed_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
         Some(owner) => {
             let message =
                 format!("assigned to {} in epoch {}", input.node_label(owner), grain.epoch);
-            (Some(true), Reason::Assigned, message)
+            met(Reason::Assigned, message)
         }
         None => match waiting_reason(input, grain) {
-            Some(reason) => (Some(false), Reason::Waiting, reason),
-            None => (Some(false), Reason::Pending, "no node has been chosen yet".to_owned()),
+            Some(reason) => unmet(Reason::Waiting, reason),
+            None => unmet(Reason::Pending, "no node has been chosen yet"),
         },
     }
 }
@@ -78,45 +90,48 @@ fn ready_condition(input: &ViewInput<'_>, grain: &Grain, state: GrainState) -> C
     let owner = grain.owner.map_or_else(|| "its node".to_owned(), |owner| input.node_label(owner));
     let answers = Some(grain.started.is_some());
     if input.raft.leader.is_none() {
-        return (None, Reason::NoLeader, "this node has no contact with a leader".to_owned());
+        return unknown(Reason::NoLeader, "this node has no contact with a leader");
     }
     match state {
-        GrainState::Pending => (Some(false), Reason::Pending, "it has no node yet".to_owned()),
+        GrainState::Pending => unmet(Reason::Pending, "it has no node yet"),
         GrainState::Starting => match waiting_reason(input, grain) {
-            Some(reason) => (Some(false), Reason::Waiting, reason),
-            None => (Some(false), Reason::Starting, starting(input, grain)),
+            Some(reason) => unmet(Reason::Waiting, reason),
+            None => unmet(Reason::Starting, starting(input, grain)),
         },
-        GrainState::Running => (Some(true), Reason::Running, format!("it is running on {owner}")),
+        GrainState::Running => met(Reason::Running, format!("it is running on {owner}")),
         GrainState::Unhealthy
             if grain.started.is_none()
                 && input.run_report(grain).is_some_and(|run| run.unstable) =>
         {
-            (Some(false), Reason::ProgramEnded, unhealthy_reason(input, grain))
+            unmet(Reason::ProgramEnded, unhealthy_reason(input, grain))
         }
         GrainState::Unhealthy if start_error(input, grain).is_some() => {
-            (Some(false), Reason::StartFailed, unhealthy_reason(input, grain))
+            unmet(Reason::StartFailed, unhealthy_reason(input, grain))
         }
-        GrainState::Unhealthy => (Some(false), Reason::Unhealthy, unhealthy_reason(input, grain)),
-        GrainState::Stopping => (Some(false), Reason::Stopping, format!("{owner} is stopping it")),
+        GrainState::Unhealthy => unmet(Reason::Unhealthy, unhealthy_reason(input, grain)),
+        GrainState::Stopping => unmet(Reason::Stopping, format!("{owner} is stopping it")),
         GrainState::Stopped if grain.is_volume() => {
             match grain.owner.is_some_and(|it| input.is_online(it)) {
                 true => {
                     (Some(grain.has_dataset), Reason::Assigned, format!("its files are on {owner}"))
                 }
-                false => (None, Reason::OwnerLost, offline_owner(input, grain)),
+                false => unknown(Reason::OwnerLost, offline_owner(input, grain)),
             }
         }
         GrainState::Stopped if grain.is_wanted() => {
-            (Some(false), Reason::Suspended, BlockedReason::PowerFailure.to_string())
+            unmet(Reason::Suspended, BlockedReason::PowerFailure.to_string())
         }
         GrainState::Stopped => {
             let killed = input.owner_report(grain).is_some_and(|report| report.killed);
             let how = if killed { "; it did not stop in time and was killed" } else { "" };
-            (Some(false), Reason::Stopped, format!("it is stopped, as its manifest requires{how}"))
+            unmet(Reason::Stopped, format!("it is stopped, as its manifest requires{how}"))
         }
         GrainState::Moving => (answers, Reason::Moving, moving(input, grain)),
-        GrainState::Lost => (None, Reason::OwnerLost, offline_owner(input, grain)),
-        GrainState::Trashed => (Some(false), Reason::Trashed, trash_reason(grain)),
+        GrainState::Lost => unknown(Reason::OwnerLost, offline_owner(input, grain)),
+        GrainState::Trashed => {
+            let until = grain.trashed_until.map(|until| format!(" until {until}"));
+            unmet(Reason::Trashed, format!("it is in the trash{}", until.unwrap_or_default()))
+        }
     }
 }
 
@@ -126,13 +141,6 @@ pub(super) fn starting(input: &ViewInput<'_>, grain: &Grain) -> String {
     match input.owner_report(grain).and_then(|report| report.problem.as_ref()) {
         Some(problem) => format!("{owner} has not started it yet: {problem}"),
         None => format!("{owner} is starting it"),
-    }
-}
-
-fn trash_reason(grain: &Grain) -> String {
-    match grain.trashed_until {
-        Some(until) => format!("it is in the trash until {until}"),
-        None => "it is in the trash".to_owned(),
     }
 }
 
@@ -227,31 +235,37 @@ fn unknown_condition(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionRe
     let owner = grain.owner?;
     if !input.raft.leads {
         let message = "this node is not the leader; only the leader has the reports of the nodes";
-        return Some((None, Reason::NotTheLeader, message.to_owned()));
+        return Some(unknown(Reason::NotTheLeader, message));
     }
     if !input.has_full_report(owner) {
         let message = format!("{} has not reported to this leader yet", input.node_label(owner));
-        return Some((None, Reason::NotHeardYet, message));
+        return Some(unknown(Reason::NotHeardYet, message));
     }
     None
 }
 
-/// Returns a verdict if the age of the copies is unknown.
+/// Returns a verdict if the grain has no data, or the age of its copies is unknown.
 fn unknown_age(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionResult> {
+    if !grain.has_dataset {
+        return Some(unmet(Reason::NoData, "it has no data yet"));
+    }
+    if let Some(verdict) = unknown_condition(input, grain) {
+        return Some(verdict);
+    }
     let owner = grain.owner.filter(|_| input.awaits_check_of_copies(grain))?;
     let message = format!("{} is back and has not checked the copies yet", input.node_label(owner));
-    Some((None, Reason::NotCheckedYet, message))
+    Some(unknown(Reason::NotCheckedYet, message))
 }
 
 fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     if grain.spec.incoming().is_some() {
-        return (None, Reason::NotRunning, "its services wait for their data".to_owned());
+        return unknown(Reason::NotRunning, "its services wait for their data");
     }
     if grain.started.is_none() && !(grain.should_run() && fails_to_start(input, grain)) {
-        return (None, Reason::NotRunning, "it is not running".to_owned());
+        return unknown(Reason::NotRunning, "it is not running");
     }
     if grain.owner.is_some_and(|owner| !input.is_online(owner)) {
-        return (None, Reason::OwnerLost, offline_owner(input, grain));
+        return unknown(Reason::OwnerLost, offline_owner(input, grain));
     }
     if let Some(verdict) = unknown_condition(input, grain) {
         return verdict;
@@ -259,28 +273,22 @@ fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
     match input.run_report(grain) {
         None if input.is_older_than_start(grain) => {
             let message = "it has just started; its node has not reported it yet".to_owned();
-            (None, Reason::NotHeardYet, message)
+            unknown(Reason::NotHeardYet, message)
         }
-        None => (Some(false), Reason::NoProcess, unhealthy_reason(input, grain)),
+        None => unmet(Reason::NoProcess, unhealthy_reason(input, grain)),
         Some(run) if !run.up || run.unstable => {
-            (Some(false), Reason::ProgramEnded, unhealthy_reason(input, grain))
+            unmet(Reason::ProgramEnded, unhealthy_reason(input, grain))
         }
         Some(run) => match (run.healthy, &grain.spec.health) {
-            (Some(true), Some(_)) => {
-                (Some(true), Reason::CheckPassed, "its health check passes".to_owned())
-            }
-            (Some(false), _) => (Some(false), Reason::CheckFailed, unhealthy_reason(input, grain)),
+            (Some(true), Some(_)) => met(Reason::CheckPassed, "its health check passes"),
+            (Some(false), _) => unmet(Reason::CheckFailed, unhealthy_reason(input, grain)),
             (None, Some(_)) if grain.health_error.is_some() => {
-                (Some(false), Reason::CheckFailed, unhealthy_reason(input, grain))
+                unmet(Reason::CheckFailed, unhealthy_reason(input, grain))
             }
-            (None, Some(_)) => {
-                (None, Reason::NotCheckedYet, "no health check has completed yet".to_owned())
+            (None, Some(_)) => unknown(Reason::NotCheckedYet, "no health check has completed yet"),
+            (Some(true) | None, None) => {
+                met(Reason::ProgramRuns, "its program runs; it has no health check")
             }
-            (Some(true) | None, None) => (
-                Some(true),
-                Reason::ProgramRuns,
-                "its program runs; it has no health check".to_owned(),
-            ),
         },
     }
 }
@@ -290,12 +298,9 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
     let wanted = copies::wanted(input, grain);
     if wanted == 0 {
         let message = format!("policy {} requires no copies", grain.spec.policy);
-        return (Some(true), Reason::NoneWanted, message);
+        return met(Reason::NoneWanted, message);
     }
-    if !grain.has_dataset {
-        return (Some(false), Reason::NoData, "it has no data yet".to_owned());
-    }
-    if let Some(verdict) = unknown_condition(input, grain).or_else(|| unknown_age(input, grain)) {
+    if let Some(verdict) = unknown_age(input, grain) {
         return verdict;
     }
     let possible = wanted.min(copies::possible(input, grain));
@@ -320,7 +325,7 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
         let why = copy_problem(input, grain).or(held);
         let why = why.map_or_else(String::new, |why| format!(": {why}"));
         let message = format!("{} of {} {lacks}{why}", have.len(), count(wanted, "copy"));
-        return (Some(false), reason, message);
+        return unmet(reason, message);
     }
     if oldest > policy.replicate.alert_after {
         let why = copy_problem(input, grain).map_or_else(String::new, |why| format!(": {why}"));
@@ -329,20 +334,20 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
             oldest.rounded(),
             policy.replicate.alert_after
         );
-        return (Some(false), Reason::Behind, message);
+        return unmet(Reason::Behind, message);
     }
     if let Some(message) = delayed_copy(input, grain, policy.replicate.every) {
-        return (Some(false), Reason::Stuck, message);
+        return unmet(Reason::Stuck, message);
     }
     if let Some(data) = data_left_behind(input.cluster, grain) {
-        return (Some(false), Reason::NotCopied, format!("the copies lack {data}"));
+        return unmet(Reason::NotCopied, format!("the copies lack {data}"));
     }
     if possible < wanted {
         let have = format!("{} of {}", have.len(), count(wanted, "copy"));
-        return (Some(false), Reason::TooFewNodes, format!("{have}: no other node can keep one"));
+        return unmet(Reason::TooFewNodes, format!("{have}: no other node can keep one"));
     }
     let message = format!("{}, the oldest {} old", count(have.len(), "copy"), oldest.rounded());
-    (Some(true), Reason::UpToDate, message)
+    met(Reason::UpToDate, message)
 }
 
 /// Describes a copy that has missed two replication intervals for a known reason. It is reported before it is too old
@@ -352,13 +357,8 @@ fn delayed_copy(input: &ViewInput<'_>, grain: &Grain, every: Span) -> Option<Str
         let problem = input.observed.copy(grain, *node)?.problem.as_ref()?;
         let lag = input.lag(grain, *node)?;
         let name = input.node_label(*node);
-        let message = || {
-            format!(
-                "a copy is {} old and is not being updated: copy on {name}: {problem}",
-                lag.rounded()
-            )
-        };
-        (lag > every + every).then(message)
+        let age = Some(lag).filter(|lag| *lag > every + every)?.rounded();
+        Some(format!("a copy is {age} old and is not being updated: copy on {name}: {problem}"))
     })
 }
 
@@ -382,9 +382,9 @@ fn no_copy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
         (Reason::NoCopy, "no copy is complete yet")
     } else {
         let message = "no copy can be reached: if its node is lost, only old data may be left";
-        return (Some(false), Reason::NoCopy, message.to_owned());
+        return unmet(Reason::NoCopy, message);
     };
-    (Some(false), reason, format!("{why}: if its node is lost, all data are lost"))
+    unmet(reason, format!("{why}: if its node is lost, all data are lost"))
 }
 
 /// Describes a grain whose usable copies are all on nodes that cannot run it.
@@ -398,7 +398,7 @@ fn only_stored(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
         false => (Reason::NoOtherNodeCanRun, format!("add {}", needed_node(input.cluster, grain))),
     };
     let message = format!("it cannot fail over, its copies are only stored ({reasons}): {remedy}");
-    (Some(false), reason, message)
+    unmet(reason, message)
 }
 
 /// Describes a grain whose best copy lacks more writes than its policy allows.
@@ -409,14 +409,11 @@ fn too_old(input: &ViewInput<'_>, grain: &Grain, lag: Span, limit: Span) -> Cond
     }
     let lag = lag.rounded_up();
     let message = format!("the last {lag} of writes would be lost, the policy allows {limit}");
-    (Some(false), Reason::CopyTooOld, message)
+    unmet(Reason::CopyTooOld, message)
 }
 
 fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
-    if !grain.has_dataset {
-        return (Some(false), Reason::NoData, "it has no data yet".to_owned());
-    }
-    if let Some(verdict) = unknown_condition(input, grain).or_else(|| unknown_age(input, grain)) {
+    if let Some(verdict) = unknown_age(input, grain) {
         return verdict;
     }
     let policy = input.cluster.policy_of(grain);
@@ -430,7 +427,7 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
         return only_stored(input, grain);
     }
     if let Some(data) = data_left_behind(input.cluster, grain) {
-        return (Some(false), Reason::NotCopied, format!("{data} would be lost with the node"));
+        return unmet(Reason::NotCopied, format!("{data} would be lost with the node"));
     }
     let volumes = super::shared::losses_of_volumes(input, grain);
     let message = match is_sync {
@@ -441,42 +438,27 @@ fn protected_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult 
         false => format!("at most the last {} of writes would be lost", lag.rounded_up()),
     };
     let message = message + &volumes;
+    let needs_operator = |why: &str| met(Reason::NeedsAPerson, format!("{message}; {why}"));
     if grain.sync.copy.is_some() && !is_sync {
-        let message = format!(
-            "{message}; a failover needs an operator, because its synchronous copy cannot take it over"
+        return needs_operator(
+            "a failover needs an operator, because its synchronous copy cannot take it over",
         );
-        return (Some(true), Reason::NeedsAPerson, message);
     }
     let obstacle = || failover_obstacle(input.cluster, grain);
     if let Some(missing) = missing_label(input.cluster, grain).or_else(obstacle) {
-        let message = format!("{message}; it cannot fail over, because {missing}");
-        return (Some(true), Reason::NeedsAPerson, message);
+        return needs_operator(&format!("it cannot fail over, because {missing}"));
     }
-    match failover.mode {
-        FailoverMode::Auto if input.cluster.disarmed(grain.owner).is_some() => {
-            (Some(true), Reason::Disarmed, format!("{message}; automatic failover is disarmed"))
+    match (failover.mode, needed_loss_limit(input.cluster, &policy).filter(|_| !is_sync)) {
+        (FailoverMode::Manual, _) => needs_operator("an operator must start the failover"),
+        (FailoverMode::Auto, _) if input.cluster.disarmed(grain.owner).is_some() => {
+            met(Reason::Disarmed, format!("{message}; automatic failover is disarmed"))
         }
-        FailoverMode::Auto if !input.cluster.needs_lease(grain) => (
-            Some(true),
-            Reason::NeedsAPerson,
-            format!("{message}; with fewer than three members an operator must start the failover"),
-        ),
-        FailoverMode::Auto => {
-            match needed_loss_limit(input.cluster, &policy).filter(|_| !is_sync) {
-                None => (Some(true), Reason::FailsOver, message),
-                Some(needed) => (
-                    Some(true),
-                    Reason::NeedsAPerson,
-                    format!(
-                        "{message}; a failover can wait for an operator, because `maxDataLoss` is less than {needed}"
-                    ),
-                ),
-            }
+        (FailoverMode::Auto, _) if !input.cluster.needs_lease(grain) => {
+            needs_operator("with fewer than three members an operator must start the failover")
         }
-        FailoverMode::Manual => (
-            Some(true),
-            Reason::NeedsAPerson,
-            format!("{message}; an operator must start the failover"),
-        ),
+        (FailoverMode::Auto, Some(needed)) => needs_operator(&format!(
+            "a failover can wait for an operator, because `maxDataLoss` is less than {needed}"
+        )),
+        (FailoverMode::Auto, None) => met(Reason::FailsOver, message),
     }
 }

@@ -99,9 +99,6 @@ fn notice(code: FindingCode, noun: &str, mut grains: Vec<String>, what: &str) ->
         1 => "",
         _ => "s",
     };
-    Some(Finding::new(
-        code,
-        subjects("grains", &grains),
-        format!("{noun}{plural} {}: {what}", names(&grains)),
-    ))
+    let text = format!("{noun}{plural} {}: {what}", names(&grains));
+    Some(Finding::new(code, subjects("grains", grains), text))
 }

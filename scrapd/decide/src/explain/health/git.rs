@@ -4,6 +4,7 @@ use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
+use super::text::about_cluster;
 
 /// Time without a report after which the branch counts as not followed.
 const SILENCE: Span = Span::from_secs(3_600);
@@ -21,7 +22,7 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
     }
     if at.is_some_and(|at| input.now.wall.since(at) > SILENCE) {
         let text = "the git branch was not fetched for more than an hour".to_owned();
-        reasons.push(Finding::new(FindingCode::GitOverdue, Vec::new(), text).since(at));
+        reasons.push(about_cluster(FindingCode::GitOverdue, text).since(at));
     }
     reasons
 }
@@ -29,7 +30,7 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
 pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let (report, _) = input.cluster.git_report();
     let texts = report.notes.iter().map(|note| format!("{}: {note}", report.title()));
-    texts.map(|text| Finding::new(FindingCode::GitDrift, Vec::new(), text)).collect()
+    texts.map(|text| about_cluster(FindingCode::GitDrift, text)).collect()
 }
 
 #[cfg(test)]

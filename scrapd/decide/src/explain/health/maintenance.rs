@@ -1,9 +1,9 @@
 //! The grains in maintenance.
 
-use scrap_schema::codes::{Finding, FindingCode, Values};
+use scrap_schema::codes::{Finding, FindingCode};
 
 use super::input::ViewInput;
-use super::text::about_grain;
+use super::text::{about_grain, by_message, with_end};
 use crate::state::cluster::Grain;
 
 /// Returns a finding for every grain in maintenance.
@@ -14,14 +14,8 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
             "grain {} is in maintenance until {}, requested by {}: failed health checks do not restart it",
             grain.name, maintenance.until, maintenance.by
         );
-        let finding =
-            about_grain(FindingCode::GrainInMaintenance, grain, text).since(maintenance.since);
-        Some(Finding {
-            values: Values { until: Some(maintenance.until), ..Values::default() },
-            ..finding
-        })
+        let finding = about_grain(FindingCode::GrainInMaintenance, grain, text);
+        Some(with_end(finding.since(maintenance.since), Some(maintenance.until)))
     };
-    let mut notices: Vec<Finding> = input.cluster.grains.values().filter_map(describe).collect();
-    notices.sort_by(|one, other| one.message.cmp(&other.message));
-    notices
+    by_message(input.cluster.grains.values().filter_map(describe))
 }

@@ -4,7 +4,7 @@ use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::kind::NotifierService;
 
 use super::input::ViewInput;
-use super::text::subjects;
+use super::text::{about_cluster, subjects};
 
 pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let names = input.cluster.notifier_names();
@@ -20,7 +20,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let has_ping = all.iter().any(|(_, (spec, _))| spec.service == NotifierService::Ping);
     let no_ping = (!all.is_empty() && !has_ping).then(|| {
         let text = "no message is sent if all nodes lose their power or their internet; a monitor elsewhere can report this (`scrapctl notify add alive ping URL`)";
-        Finding::new(FindingCode::NoPing, Vec::new(), text.to_owned())
+        about_cluster(FindingCode::NoPing, text.to_owned())
     });
     failing.chain(no_ping).collect()
 }

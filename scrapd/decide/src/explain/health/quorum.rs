@@ -5,7 +5,7 @@ use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::spec::FailoverMode;
 
 use super::input::ViewInput;
-use super::text::count;
+use super::text::{about_cluster, count};
 use super::{child_datasets, copies, maintenance, zones};
 use crate::explain::quorum_report::{Quorum, advice, voters_missing_for_failover};
 use crate::state::cluster::Grain;
@@ -64,7 +64,7 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         super::routes::notices(input),
         super::git::notices(input),
     ];
-    let too_few = |text| Finding::new(FindingCode::TooFewVoters, Vec::new(), text);
+    let too_few = |text| about_cluster(FindingCode::TooFewVoters, text);
     let all =
         no_automatic_failover(input).map(too_few).into_iter().chain(all.into_iter().flatten());
     all.map(|it| Finding { message: input.cluster.with_nouns(&it.message), ..it }).collect()
@@ -103,21 +103,18 @@ pub(super) fn quorum_warning(input: &ViewInput<'_>) -> Option<String> {
     // Without a leader it is unknown which voters are online.
     input.raft.leader?;
     let voters = &input.raft.voters;
-    let online = voters.iter().filter(|voter| input.is_online(**voter)).count();
-    let needed = voters.len() / 2 + 1;
+    let quorum = Quorum::of(input.cluster, voters);
+    let (online, needed) = (quorum.answering, quorum.needed());
     if voters.len() <= 2 || online > needed || online == voters.len() {
         return None;
     }
     let all = count(voters.len(), "voter");
+    let has_leases = input.cluster.grains.values().any(|it| it.armed);
+    let stop = if has_leases { ", and grains with automatic failover stop" } else { "" };
     Some(match online < needed {
         true => format!("{online} of {all} online, {needed} needed: nothing can be changed"),
-        false => format!(
-            "{online} of {all} online: if one more is lost, nothing can be changed{}",
-            if input.cluster.grains.values().any(|it| it.armed) {
-                ", and grains with automatic failover stop"
-            } else {
-                ""
-            }
-        ),
+        false => {
+            format!("{online} of {all} online: if one more is lost, nothing can be changed{stop}")
+        }
     })
 }

@@ -8,7 +8,7 @@ use scrap_schema::spec::app::Version;
 use scrap_schema::spec::{ChildVolume, GrainDevice, GrainSpec, Policy, VolumeMount};
 
 use super::input::ViewInput;
-use super::text::about_grain;
+use super::text::{about_grain, by_message};
 use crate::state::cluster::{Cluster, Grain, Node};
 use crate::state::rules::{NodeDevices, failover_delay_note, failover_obstacle};
 
@@ -63,9 +63,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         let text = format!("grain {}: no failover, because {why}", grain.name);
         Some(about_grain(FindingCode::NoOtherNodeCanRun, grain, text))
     };
-    let mut notices: Vec<Finding> = grains.filter_map(describe).collect();
-    notices.sort_by(|one, other| one.message.cmp(&other.message));
-    notices
+    by_message(grains.filter_map(describe))
 }
 
 /// Describes what the volumes of a grain would lose with its node, as the continuation of a sentence.

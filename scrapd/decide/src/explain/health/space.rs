@@ -6,7 +6,7 @@ use scrap_schema::node::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT};
 use scrap_schema::unit::Span;
 
 use super::input::ViewInput;
-use super::text::{names, subjects};
+use super::text::{about_node, names};
 use crate::state::cluster::{Cluster, Node};
 
 /// How long before a pool is full the notice appears. Users may have to buy a disk.
@@ -28,7 +28,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         let text = format!(
             "the storage of node {name} is {percent} % full: its copies stop above {POOL_FULL_PERCENT} %{when}{reserve}"
         );
-        Some(Finding::new(FindingCode::StorageFilling, subjects("nodes", [name]), text))
+        Some(about_node(FindingCode::StorageFilling, name, text))
     };
     input.cluster.nodes.values().filter_map(notice).collect()
 }

@@ -2,7 +2,8 @@
 
 use std::fmt::Display;
 
-use scrap_schema::codes::{Finding, FindingCode};
+use scrap_schema::codes::{Finding, FindingCode, Values};
+use scrap_schema::time::Timestamp;
 
 use crate::state::cluster::Grain;
 pub(super) use crate::state::rules::count;
@@ -18,7 +19,27 @@ pub(super) fn about_grain(code: FindingCode, grain: &Grain, text: String) -> Fin
     Finding::new(code, subjects("grains", [&grain.name]), text)
 }
 
+pub(super) fn about_node(code: FindingCode, node: impl Display, text: String) -> Finding {
+    Finding::new(code, subjects("nodes", [node]), text)
+}
+
+pub(super) fn about_cluster(code: FindingCode, text: String) -> Finding {
+    Finding::new(code, Vec::new(), text)
+}
+
+/// Adds to a finding until when it applies.
+pub(super) fn with_end(finding: Finding, until: Option<Timestamp>) -> Finding {
+    Finding { values: Values { until, ..Values::default() }, ..finding }
+}
+
+/// Sorts findings by their messages.
+pub(super) fn by_message(findings: impl Iterator<Item = Finding>) -> Vec<Finding> {
+    let mut all: Vec<Finding> = findings.collect();
+    all.sort_by(|one, other| one.message.cmp(&other.message));
+    all
+}
+
 /// Joins at most five names with commas, and adds the number of the others.
-pub(super) fn names(all: &[String]) -> String {
+pub(super) fn names(all: &[impl ToString]) -> String {
     join_first(all, 5)
 }
