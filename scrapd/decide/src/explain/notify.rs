@@ -79,29 +79,19 @@ impl Watch {
         let problems = || problems.iter().filter(|it| it.subjects != own);
         let begun: Vec<(Change, &Finding)> =
             problems().filter_map(|it| Some((unreported(it, record, now.wall)?, it))).collect();
-        let ended = record
-            .open
-            .iter()
-            .filter(|(open, reported)| can_assess(input, open, *reported))
-            .map(|(it, _)| it)
-            .filter(|open| !problems().any(|it| keeps_open(it, open)));
+        let assessed = record.open.iter().filter(|(open, at)| can_assess(input, open, *at));
+        let ended =
+            assessed.map(|(it, _)| it).filter(|open| !problems().any(|it| keeps_open(it, open)));
         let ended: Vec<(Change, &Finding)> =
             ended.map(|it| (Change::Ended(it.code.clone(), it.subjects.clone()), it)).collect();
-        let events = input
-            .cluster
-            .events
-            .range((record.cursor.saturating_add(1), 0)..)
-            .map(|(_, event)| &**event);
-        let events: Vec<&Event> = events
-            .filter(|it| it.code.as_ref().is_some_and(|code| EVENTS.contains(code)))
-            .collect();
+        let events = input.cluster.events.range((record.cursor.saturating_add(1), 0)..);
+        let is_reported = |it: &&Event| it.code.as_ref().is_some_and(|code| EVENTS.contains(code));
+        let events: Vec<&Event> = events.map(|(_, event)| &**event).filter(is_reported).collect();
 
         let changes = begun.iter().chain(&ended).map(|(change, _)| change.clone());
         let changes = changes.chain(events.first().map(|_| Change::Events));
-        self.0 = changes
-            .map(|it| (self.0.get(&it).copied().unwrap_or(now.boot), it))
-            .map(|(at, it)| (it, at))
-            .collect();
+        let first_seen = |change: &Change| self.0.get(change).copied().unwrap_or(now.boot);
+        self.0 = changes.map(|it| (it.clone(), first_seen(&it))).collect();
         if !self.0.values().any(|since| now.boot.since(*since) >= GROUP) {
             return None;
         }
@@ -146,21 +136,14 @@ fn can_assess(input: &ViewInput<'_>, open: &Finding, reported: Timestamp) -> boo
 fn unreported(problem: &Finding, record: &NotifierRecord, now: Timestamp) -> Option<Change> {
     let is_current =
         |at: Timestamp| problem.severity != Severity::Critical || now.since(at) < REMIND;
-    let reported: Vec<&Finding> = record
-        .open
-        .iter()
-        .filter(|(open, at)| {
-            is_same(problem, open) && open.severity >= problem.severity && is_current(*at)
-        })
-        .map(|(open, _)| open)
-        .collect();
+    let same = record.open.iter().filter(|(open, at)| {
+        is_same(problem, open) && open.severity >= problem.severity && is_current(*at)
+    });
+    let reported: Vec<&Finding> = same.map(|(open, _)| open).collect();
+    let is_new = |it: &&String| !reported.iter().any(|open| open.subjects.contains(it));
     let subject = match reported.is_empty() {
         true => problem.subjects.first().cloned().unwrap_or_default(),
-        false => problem
-            .subjects
-            .iter()
-            .find(|it| !reported.iter().any(|open| open.subjects.contains(it)))?
-            .clone(),
+        false => problem.subjects.iter().find(is_new)?.clone(),
     };
     Some(Change::Problem(family(&problem.code), subject))
 }

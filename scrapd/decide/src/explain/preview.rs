@@ -27,7 +27,9 @@ use crate::leader::plan::{
 use crate::placement::{Loads, wrong_node_hint};
 use crate::state::cluster::{Cluster, Grain, Liveness};
 use crate::state::refusal::Refusal;
-use crate::state::rules::{changes_needing_restart, common_limit, data_left_behind, loss_text};
+use crate::state::rules::{
+    changes_needing_restart, common_limit, count, data_left_behind, loss_text,
+};
 
 mod downtime;
 mod orphans;
@@ -118,11 +120,8 @@ pub fn migrate(
             format!("start it on node {target}, epoch {}{start}", grain.epoch.next()),
             format!("keep the data on node {from} as a copy"),
         ],
-        loss: None,
         expected_downtime_ms: grain.started.map(|_| forecast.total.ms()),
-        refused: None,
-        waits: false,
-        hint: None,
+        ..Preview::default()
     }
 }
 
@@ -182,23 +181,22 @@ pub fn failover(
     grain: &Grain,
     work: &Work,
 ) -> Preview {
-    let mut cluster_with_request = match state_with_request(cluster, now, work) {
-        Ok(cluster_with_request) => cluster_with_request,
+    let mut after = match state_with_request(cluster, now, work) {
+        Ok(after) => after,
         Err(refusal) => return Preview::refused(refusal),
     };
-    let has_countdown = end_countdown(&mut cluster_with_request, grain.owner);
-    let (Some(owner), Some(grain)) = (grain.owner, cluster_with_request.grains.get(&grain.id))
-    else {
+    let has_countdown = end_countdown(&mut after, grain.owner);
+    let (Some(owner), Some(grain)) = (grain.owner, after.grains.get(&grain.id)) else {
         return Preview::refused(format!("grain {} is not placed yet", grain.name));
     };
     let mut steps = Vec::new();
     if has_countdown {
         let end = if grain.armed { "its lease has expired" } else { "its countdown is over" };
-        let owner = cluster_with_request.node_name(owner);
+        let owner = after.node_name(owner);
         steps.push(format!("wait until node {owner} is fenced and {end}"));
     }
-    let view = PlannerInput { cluster: &cluster_with_request, observed, now };
-    let loads = Loads::of(&cluster_with_request, observed, None);
+    let view = PlannerInput { cluster: &after, observed, now };
+    let loads = Loads::of(&after, observed, None);
     let (promotions, held) = match failover::choose_all(view, grain, &loads) {
         Ok(promotions) => (promotions, None),
         Err(reason) => {
@@ -206,7 +204,7 @@ pub fn failover(
             match failover::all_within_any_limit(view, grain, &loads) {
                 Some(promotions) => (promotions, Some(held)),
                 None => {
-                    let hint = held.hint(&cluster_with_request);
+                    let hint = held.hint(&after);
                     let waits = failover_waits(view, grain, &held);
                     return Preview { hint, waits, ..Preview::refused(held.reason) };
                 }
@@ -218,7 +216,7 @@ pub fn failover(
         .into_iter()
         .map(|(_, copy)| copy.loss)
         .reduce(|one, other| common_limit(&one, &other));
-    let hint = held.as_ref().and_then(|held| held.hint(&cluster_with_request));
+    let hint = held.as_ref().and_then(|held| held.hint(&after));
     let waits = held.as_ref().is_some_and(|held| failover_waits(view, grain, held));
     let refused = held.map(|held| held.reason.to_string());
     Preview { steps, loss, expected_downtime_ms: None, refused, waits, hint }
@@ -254,8 +252,8 @@ fn failover_waits(view: PlannerInput<'_>, grain: &Grain, blocked: &Blocked) -> b
 
 /// Ends the countdown of an unresponsive owner in this copy of the state. The real failover waits for the end of the
 /// countdown and then makes the same decision. Returns whether a countdown runs.
-fn end_countdown(cluster_with_request: &mut Cluster, owner: Option<NodeId>) -> bool {
-    let owner = owner.and_then(|owner| cluster_with_request.nodes.get_mut(&owner));
+fn end_countdown(after: &mut Cluster, owner: Option<NodeId>) -> bool {
+    let owner = owner.and_then(|owner| after.nodes.get_mut(&owner));
     if let Some(node) = owner
         && let Liveness::Suspect { last_contact, .. } = node.liveness
     {
@@ -277,35 +275,22 @@ pub fn check_loss_limit(
     work: &Work,
 ) -> Result<(), Refusal> {
     // If the state does not permit the request, `apply` rejects it with the reason.
-    let Ok(mut cluster_with_request) = state_with_request(cluster, now, work) else {
+    let Ok(mut after) = state_with_request(cluster, now, work) else {
         return Ok(());
     };
-    let Some(owner) = cluster_with_request.grains.get(&grain).and_then(|grain| grain.owner) else {
+    let Some(owner) = after.grains.get(&grain).and_then(|grain| grain.owner) else {
         return Ok(());
     };
-    end_countdown(&mut cluster_with_request, Some(owner));
-    let Some(grain) = cluster_with_request.grains.get(&grain) else { return Ok(()) };
-    let view = PlannerInput { cluster: &cluster_with_request, observed, now };
-    let chosen =
-        failover::choose_all(view, grain, &Loads::of(&cluster_with_request, observed, None));
-    match chosen.as_ref().map_err(BlockedReason::cause) {
-        Err(&BlockedReason::LossTooLarge { loss, limit, .. }) => {
-            let again =
-                FailoverOptions::with(work).accepting(loss).command(cluster, grain.name.as_str());
-            let member = if let Err(BlockedReason::Member { id, .. }) = &chosen {
-                cluster.grains.get(id)
-            } else {
-                None
-            };
-            Err(Refusal::LossTooLarge {
-                name: member.unwrap_or(grain).name.clone(),
-                loss,
-                limit,
-                again,
-            })
-        }
-        Ok(_) | Err(_) => Ok(()),
-    }
+    end_countdown(&mut after, Some(owner));
+    let Some(grain) = after.grains.get(&grain) else { return Ok(()) };
+    let view = PlannerInput { cluster: &after, observed, now };
+    let chosen = failover::choose_all(view, grain, &Loads::of(&after, observed, None));
+    let Err(reason) = chosen else { return Ok(()) };
+    let &BlockedReason::LossTooLarge { loss, limit, .. } = reason.cause() else { return Ok(()) };
+    let again = FailoverOptions::with(work).accepting(loss).command(cluster, grain.name.as_str());
+    let member =
+        if let BlockedReason::Member { id, .. } = &reason { cluster.grains.get(id) } else { None };
+    Err(Refusal::LossTooLarge { name: member.unwrap_or(grain).name.clone(), loss, limit, again })
 }
 
 /// Previews what happens to the grains of an unresponsive node when this command confirms that the node is off.
@@ -405,10 +390,10 @@ pub fn state_with_request(cluster: &Cluster, now: Now, work: &Work) -> Result<Cl
 /// # Errors
 /// Returns why the state does not permit it.
 pub fn state_after(cluster: &Cluster, now: Now, command: Command) -> Result<Cluster, Refusal> {
-    let mut cluster_with_request = cluster.clone();
+    let mut after = cluster.clone();
     let proposal = Proposal::own(now.wall, command);
     let index = cluster.index.saturating_add(1);
-    apply(&mut cluster_with_request, index, &proposal).outcome.map(|_| cluster_with_request)
+    apply(&mut after, index, &proposal).outcome.map(|_| after)
 }
 
 /// Returns the new grains that no node can take, each with the reason. Only the space that specs reserve counts, because
@@ -437,22 +422,20 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
         if loads.has_placed(grain) {
             continue;
         }
-        if let Some(data) = data_left_behind(cluster, grain) {
-            let step =
-                format!("grain {} waits: it has data that is not copied: {data}", grain.name);
-            preview.refused.get_or_insert_with(|| step.clone());
-            preview.steps.push(step);
-            continue;
-        }
-        match migration::target(view, grain, None, &loads) {
+        let target = match data_left_behind(cluster, grain) {
+            Some(data) => Err(format!("it has data that is not copied: {data}")),
+            None => migration::target(view, grain, None, &loads)
+                .map_err(|refusals| format!("no node can take it: {refusals}")),
+        };
+        match target {
             Ok(to) => {
                 let members = cluster.moved_with(grain);
                 members.iter().for_each(|it| loads.will_run(to, it));
                 let to = cluster.node_name(to);
                 preview.steps.push(format!("move {} to node {to}", titles(&members)));
             }
-            Err(refusals) => {
-                let step = format!("grain {} waits: no node can take it: {refusals}", grain.name);
+            Err(why) => {
+                let step = format!("grain {} waits: {why}", grain.name);
                 preview.refused.get_or_insert_with(|| step.clone());
                 preview.steps.push(step);
             }
@@ -460,7 +443,7 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
     }
     let copies = cluster.grains.values().filter(|grain| grain.standbys.contains(&node)).count();
     if copies > 0 {
-        let copies = if copies == 1 { "1 copy".to_owned() } else { format!("{copies} copies") };
+        let copies = count(copies, "copy");
         preview
             .steps
             .push(format!("replace {copies} on this node with copies on other nodes, if possible"));

@@ -52,7 +52,7 @@ pub fn promote(
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let mut preview = preview_request(cluster, now, Work::Promote { grain: of, epoch, node }, None);
     let (name, node) = (&grain.name, cluster.node_name(orphan.key.node));
-    let owner = grain.owner.map(|owner| cluster.node_name(owner)).unwrap_or_default();
+    let owner = cluster.owner_name(grain);
     let mut steps: Vec<String> = offline_node_step(view, orphan.key.node).into_iter().collect();
     if grain.owner.is_some_and(|owner| view.is_online(owner)) {
         steps.push(match grain.started {
@@ -64,12 +64,8 @@ pub fn promote(
         "keep its present data on node {owner} as an orphan: {}",
         data_missing_in_orphan(view, grain, orphan)
     ));
-    let copies: Vec<String> = grain
-        .standbys
-        .iter()
-        .filter(|node| cluster.nodes.contains_key(node))
-        .map(|node| cluster.node_name(*node))
-        .collect();
+    let copies = grain.standbys.iter().filter_map(|node| cluster.nodes.get(node));
+    let copies: Vec<&str> = copies.map(|node| node.name.as_str()).collect();
     if !copies.is_empty() {
         steps.push(format!("keep diverged data of the copies on {} as orphans", copies.join(", ")));
     }
