@@ -115,11 +115,8 @@ pub struct NodeReport {
 
 /// Returns the registration that a command suspects.
 fn suspected_registration(command: &Command) -> Option<(NodeId, BootId)> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command suspects a node")]
-    match command {
-        Command::SuspectNode { node, boot, .. } => Some((*node, *boot)),
-        _ => None,
-    }
+    let Command::SuspectNode { node, boot, .. } = command else { return None };
+    Some((*node, *boot))
 }
 
 impl Observed {
@@ -205,10 +202,9 @@ impl Observed {
         if present != Some(renewal.boot) && !mutant::is(Mutant::AcceptsOldStarts) {
             return false;
         }
-        let known = self.nodes.get(&renewal.node).is_some_and(|stored| stored.boot == renewal.boot);
         let stored =
             self.nodes.entry(renewal.node).or_insert_with(|| NodeReport::new(renewal, now));
-        if !known {
+        if stored.boot != renewal.boot {
             *stored = NodeReport::new(renewal, now);
         }
         // A newer renewal has overtaken this one, so its content is outdated.
