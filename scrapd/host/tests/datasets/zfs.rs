@@ -22,6 +22,7 @@ mod promotion;
 mod stalls;
 mod streams;
 mod trees;
+mod volumes;
 #[cfg(target_os = "linux")]
 mod write_watch;
 

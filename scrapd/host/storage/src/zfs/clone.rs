@@ -9,9 +9,9 @@ use super::dataset::{PoolSnapshot, ZfsDataset};
 use super::flow::relay;
 use super::names::{CREATED, ORIGIN};
 use super::receive::READY;
-use super::role::{option_properties, owner_limits, role_properties};
+use super::role::owner_limits;
 use super::{Result, ZfsBackend};
-use crate::datasets::{Cause, DatasetId, DatasetOptions, DatasetRole};
+use crate::datasets::{Cause, DatasetId, DatasetOptions};
 
 impl ZfsBackend {
     /// See `Datasets::clone_from`.
@@ -31,8 +31,7 @@ impl ZfsBackend {
             tokio::join!(self.get_existing(from), self.find(id), self.dataset_exists(&incoming));
         let source = source?;
         let snap = source.find_snapshot(guid)?;
-        let mut limits = option_properties(options)?;
-        limits.extend(role_properties(DatasetRole::Owner, epoch));
+        let mut properties = self.owner_properties(id, epoch, options)?;
         // A clone is created at once, under the lock of its source. A copy takes long, and the pool protects what is
         // being sent.
         let cloned = self.is_template_snapshot(&snap.full);
@@ -43,12 +42,11 @@ impl ZfsBackend {
         self.stop_receives(id).await?;
         self.finish_or_discard_incoming(id).await?;
         if cloned {
-            limits.push((ORIGIN.to_owned(), guid.to_string()));
-            limits.extend(owner_limits(options.quota, snap.referenced));
-            limits.extend(self.writable_properties(id));
-            self.create_in_place(&["clone", &snap.full], &limits, id).await?;
+            properties.push((ORIGIN.to_owned(), guid.to_string()));
+            properties.extend(owner_limits(options.quota, snap.referenced));
+            self.create_in_place(&["clone", &snap.full], &properties, id).await?;
         } else {
-            self.copy_to_incoming(&source, snap, id, options.quota, limits).await?;
+            self.copy_to_incoming(&source, snap, id, options.quota, properties).await?;
             self.move_into_place(id).await?;
         }
         self.mount(&self.names.of(id)).await?;
@@ -93,7 +91,6 @@ impl ZfsBackend {
         self.set(&full, &[created]).await?;
         let first = shared.unwrap_or(snap).snapshot.guid;
         properties.push((ORIGIN.to_owned(), first.to_string()));
-        properties.extend(self.writable_properties(id));
         let copy = self.get_named(id, &incoming).await?;
         self.enforce_properties(&copy, &properties).await?;
         self.enforce_properties(&copy, &owner_limits(limit, copy.shared_size())).await?;

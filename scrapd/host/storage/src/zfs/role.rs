@@ -115,7 +115,21 @@ impl ZfsBackend {
         ])
     }
 
-    /// Returns these properties for an existing dataset, which can be that of a volume.
+    /// Returns the properties of a new owner. Each occurs once, because OpenZFS rejects a command that repeats one.
+    pub(super) fn owner_properties(
+        &self,
+        id: DatasetId,
+        epoch: Epoch,
+        options: DatasetOptions,
+    ) -> Result<Vec<(String, String)>> {
+        let mut properties = self.writable_properties(id);
+        properties.retain(|(name, _)| name != "setuid" || !options.is_shared);
+        properties.extend(option_properties(options)?);
+        properties.extend(role_properties(DatasetRole::Owner, epoch));
+        Ok(properties)
+    }
+
+    /// Returns the writable properties of an existing dataset, which can be that of a volume.
     fn head_properties(&self, found: &ZfsDataset) -> Vec<(String, String)> {
         let mut all = self.writable_properties(found.id);
         for (_, value) in
@@ -273,11 +287,8 @@ impl ZfsBackend {
         if self.find(id).await?.is_some() {
             return Err(Cause::Exists);
         }
-        let mut properties = self.writable_properties(id);
-        properties.retain(|(name, _)| name != "setuid" || !options.is_shared);
-        properties.extend(option_properties(options)?);
+        let mut properties = self.owner_properties(id, epoch, options)?;
         properties.extend(owner_limits(options.quota, 0));
-        properties.extend(role_properties(DatasetRole::Owner, epoch));
         self.stop_receives(id).await?;
         self.finish_or_discard_incoming(id).await?;
         self.create_in_place(&["create"], &properties, id).await?;
