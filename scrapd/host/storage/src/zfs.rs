@@ -27,8 +27,9 @@
 //! Values are read from the output for programs, and from `zpool status` only where there is none. The cause of an
 //! error is recognized by its message, because exit codes differ between versions.
 //!
-//! **Never:** roll a dataset back, force a receive, or remove a dataset or snapshot that SCRAP did not create. Only
-//! views and incomplete datasets are removed with all their snapshots, because they contain no data of their own.
+//! **Never:** force a receive, remove a dataset or snapshot that SCRAP did not create, or roll back anything but an
+//! interrupted receive. Only views and incomplete datasets are removed with all their snapshots, because they contain
+//! no data of their own.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
