@@ -71,8 +71,8 @@ pub use grains::{
 };
 
 pub use images::{
-    ImageView, KeptImageView, NewerImagesView, PrunedView, PullBody, PullEvent, UndoneView,
-    UpdatesView,
+    ImageView, KeptImageView, LayerProgress, NewerImagesView, PrunedView, PullBody, PullEvent,
+    PullFailure, UndoneView, UpdatesView,
 };
 pub use join::{JoinBody, Joined};
 pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView, TimingBody};

@@ -44,23 +44,31 @@ pub struct ImageView {
 #[serde(rename_all = "kebab-case")]
 pub enum PullEvent {
     /// The progress of one layer.
-    Layer {
-        /// Its digest.
-        digest: Digest,
-        /// The bytes that have arrived.
-        done: Bytes,
-        /// Its size.
-        total: Bytes,
-    },
+    Layer(LayerProgress),
     /// The node has the image.
     Pulled(ImageView),
     /// The pull has failed, and has left nothing behind but complete layers.
-    Failed {
-        /// The reason.
-        detail: String,
-        /// What helps.
-        hint: Option<String>,
-    },
+    Failed(PullFailure),
+}
+
+/// The progress of one layer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct LayerProgress {
+    /// Its digest.
+    pub digest: Digest,
+    /// The bytes that have arrived.
+    pub done: Bytes,
+    /// Its size.
+    pub total: Bytes,
+}
+
+/// Why a pull has failed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct PullFailure {
+    /// The reason.
+    pub detail: String,
+    /// What helps.
+    pub hint: Option<String>,
 }
 
 /// The result of `POST /v1/images/prune` on one node.

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use scrap_schema::api::{DryRun, GrainView, ImageView, PrunedView, PullBody, PullEvent};
+use scrap_schema::api::{
+    DryRun, GrainView, ImageView, LayerProgress, PrunedView, PullBody, PullEvent, PullFailure,
+};
 use scrap_schema::id::Name;
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::problem::Exit;
@@ -217,11 +219,13 @@ pub(super) async fn pull(
         let chunk = chunk.ok_or_else(|| failed("the connection to the node has ended", again()))?;
         for message in parser.push(&chunk).map_err(|error| failed(&error.to_string(), None))? {
             match serde_json::from_str(&message.data) {
-                Ok(PullEvent::Layer { digest, done, total }) => {
+                Ok(PullEvent::Layer(LayerProgress { digest, done, total })) => {
                     layers.show(ctx, digest, done, total)
                 }
                 Ok(PullEvent::Pulled(view)) => return Ok(view),
-                Ok(PullEvent::Failed { detail, hint }) => return Err(failed(&detail, hint)),
+                Ok(PullEvent::Failed(PullFailure { detail, hint })) => {
+                    return Err(failed(&detail, hint));
+                }
                 // An event of a newer version.
                 Err(_) => (),
             }

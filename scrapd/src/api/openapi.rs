@@ -67,7 +67,7 @@ pub(super) enum GrainOrPlan {
 const BYTES: &str = "application/octet-stream";
 /// Paths of objects, each with the name and the description of its parameter. The handlers of these paths, and of those
 /// below them, do not declare it.
-const OBJECT_PATHS: [(&str, &str, &str); 8] = [
+const OBJECT_PATHS: [(&str, &str, &str); 9] = [
     ("/v1/backups/{id}", "id", "Id of the backup"),
     ("/v1/grains/{name}", "name", "Name or id"),
     ("/v1/nodes/{name}", "name", "Its name"),
@@ -76,6 +76,7 @@ const OBJECT_PATHS: [(&str, &str, &str); 8] = [
     ("/v1/secrets/{name}", "name", "Its name"),
     ("/v1/templates/{name}", "name", "Name or id"),
     ("/v1/tokens/{name}", "name", "Its name"),
+    ("/v1/volumes/{name}", "name", "Name or id"),
 ];
 /// Responses with the view of a kind or with one of these schemas have an ETag.
 const TAGGED: [&str; 3] = ["GrainOrPlan", "NodeOrPlan", "TemplateView"];

@@ -111,6 +111,18 @@ fn every_operation_has_its_own_id_and_states_whether_it_needs_a_token() {
     assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
 }
 
+#[test]
+fn every_operation_declares_the_parameters_of_its_path() {
+    let document = serde_json::to_value(scrapd::api::openapi()).unwrap();
+    for (method, path) in operations() {
+        let parameters = document["paths"][&path][method.to_lowercase()]["parameters"].as_array();
+        let of_path = parameters.into_iter().flatten().filter(|it| it["in"] == "path");
+        let declared: BTreeSet<_> = of_path.map(|it| it["name"].as_str().unwrap()).collect();
+        let used = path.split('/').filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
+        assert_eq!(declared, used.collect(), "{method} {path}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn server_serves_exactly_the_documented_routes() {
     let lab = Lab::one().await;

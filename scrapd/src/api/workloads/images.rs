@@ -9,7 +9,9 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
-use scrap_schema::api::{ImageView, NewerImagesView, PrunedView, PullBody, PullEvent};
+use scrap_schema::api::{
+    ImageView, LayerProgress, NewerImagesView, PrunedView, PullBody, PullEvent, PullFailure,
+};
 use scrap_schema::image::{Digest, ImageReference};
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Bytes;
@@ -56,19 +58,19 @@ pub(crate) async fn pull(api: Api, closing: StreamGuard, request: ApiRequest) ->
             if done == total || sent.get(digest).is_none_or(|at| at.elapsed() >= PROGRESS_PAUSE) {
                 sent.insert(digest.clone(), Instant::now());
                 // A slow client misses some progress.
-                let _ = events.try_send(PullEvent::Layer {
+                let _ = events.try_send(PullEvent::Layer(LayerProgress {
                     digest: digest.clone(),
                     done: Bytes(done),
                     total: Bytes(total),
-                });
+                }));
             }
         };
         let last = tokio::select! {
             pulled = images::pull(&local, &body, &progress) => match pulled {
                 Ok(image) => PullEvent::Pulled(image),
-                Err(error) => PullEvent::Failed { detail: error.what, hint: error.hint },
+                Err(error) => PullEvent::Failed(PullFailure { detail: error.what, hint: error.hint }),
             },
-            () = closing.cancelled() => PullEvent::Failed { detail: closing.end_reason(), hint: None },
+            () = closing.cancelled() => PullEvent::Failed(PullFailure { detail: closing.end_reason(), hint: None }),
             () = events.closed() => return,
         };
         let _ = events.send(last).await;

@@ -32,7 +32,7 @@ pub(crate) async fn index(
 /// Writes and removes files that no program of the grain uses, and waits until the changes are durable.
 #[utoipa::path(post, path = "/v1/grains/{name}/tree", operation_id = "mirror_tree", tag = "grains",
     params(("path" = String, Query, description = "The existing directory at which the paths of the archive begin"),
-        ("checkIndex" = Option<u64>, Query, description = "Refuse with `changed` (409) if the grain was changed after this log index")),
+        ("checkIndex" = Option<u64>, Query, description = "Refuse with `changed` (412) if the grain was changed after this log index")),
     request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "A tar archive, sorted by path. An entry with the pax keyword `SCRAP.remove` is removed"),
     responses((status = 200, description = "Only `warning` is set, if attributes are lost", body = MissingFiles)))]
 pub(crate) async fn mirror(
