@@ -242,6 +242,8 @@ impl ApiError {
 fn list_hint(kind: &str) -> &'static str {
     match kind {
         "grain" => "`scrapctl ls` lists grains, `scrapctl ls --trashed` those in the trash",
+        "volume" => "`scrapctl volume ls` lists volumes",
+        "notifier" => "`scrapctl notify ls` lists notifiers",
         "node" => "`scrapctl node ls` lists nodes",
         "policy" => "`scrapctl policy ls` lists policies",
         "network" => "`scrapctl network ls` lists networks",
