@@ -151,9 +151,10 @@ impl ApiCall {
         self
     }
 
-    /// Sets the time limit for each node. After it, the next node is asked.
+    /// Sets the time limit for each node. After it, the next node is asked. Raises a shorter total limit.
     pub(crate) fn with_node_limit(mut self, limit: Duration) -> Self {
         self.answer_within = limit;
+        self.retry_for = self.retry_for.max(limit);
         self
     }
 
@@ -170,7 +171,7 @@ impl ApiCall {
 
     /// Marks the request as a copy that is sent once at most, and can take hours.
     pub(crate) fn long_copy(self) -> Self {
-        self.with_total_limit(COPY_LIMIT).send_at_most_once()
+        self.with_limit(COPY_LIMIT).send_at_most_once()
     }
 
     /// Marks the request to be sent once at most. A slow response is awaited until the overall limit: no other node can
