@@ -18,7 +18,7 @@ use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::grains::field;
 use crate::render::grid::{Cell, Column, Grid};
-use crate::render::text::{Theme, Tone};
+use crate::render::text::{Theme, Tone, clean};
 
 /// Time that a node gets for a test.
 const TEST_LIMIT: Duration = Duration::from_secs(25);
@@ -144,7 +144,7 @@ async fn test(ctx: &Ctx, notifiers: &[NotifierView]) -> Result<()> {
         |(name, node, error)| serde_json::json!({"notifier": name, "node": node, "error": error}),
     );
     let line = |(name, node, error): &(&Name, &Name, Option<String>)| {
-        format!("{name} from {node}: {}\n", error.as_deref().unwrap_or("accepted"))
+        format!("{name} from {node}: {}\n", clean(error.as_deref().unwrap_or("accepted")))
     };
     show::text(ctx, &rows.collect::<Vec<_>>(), |_| results.iter().map(line).collect())?;
     match results.iter().find(|(.., error)| error.is_some()) {
@@ -197,9 +197,16 @@ impl Managed for Notifiers {
             );
         }
         if let (Some(error), Some(since)) = (&status.error, status.failing_since) {
-            field(&mut text, "fails", &format!("since {}: {error}", clock.format_time(since)));
+            field(
+                &mut text,
+                "fails",
+                &format!("since {}: {}", clock.format_time(since), clean(error)),
+            );
         }
-        status.outbox.iter().for_each(|message| field(&mut text, "waiting", &message.title));
+        status
+            .outbox
+            .iter()
+            .for_each(|message| field(&mut text, "waiting", &clean(&message.title)));
         text
     }
 }
