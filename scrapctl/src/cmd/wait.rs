@@ -157,8 +157,8 @@ pub(crate) async fn wait(ctx: &Ctx, args: &WaitForArgs) -> Result<()> {
     };
     match result {
         Err(CommandFailure::Timeout { .. }) => too_late(),
-        // The last request was aborted at the deadline, but the cluster had responded before.
-        Err(CommandFailure::Unreachable { .. }) if over && !last.is_empty() => too_late(),
+        // The last request was aborted at the deadline.
+        Err(CommandFailure::Unreachable { .. }) if over => too_late(),
         other => other,
     }
 }
