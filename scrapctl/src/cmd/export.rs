@@ -9,6 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use scrap_compose::export::{self, SECRETS, SHARED, VOLUMES};
 use scrap_schema::api::GrainView;
@@ -37,11 +38,14 @@ pub(super) async fn export(ctx: &Ctx, args: &ExportArgs) -> Result<()> {
     let mut partial = tempfile::Builder::new();
     partial.prefix(".scrap-export.").permissions(fs::Permissions::from_mode(0o700));
     let partial = partial.tempdir_in(target.parent().unwrap_or(&target)).map_err(unwritable)?;
-    let work = Export { ctx, grain: &grain, folder: partial.path() };
+    let work = Export { ctx, grain: &grain, folder: partial.path(), snapshot: OnceLock::new() };
     let written = tokio::select! {
         written = work.write(args.stop) => written,
         () = operation::wait_for_interrupt() => Err(CommandFailure::Interrupted { operations: Vec::new() }),
     };
+    if let Some(snapshot) = work.snapshot.get() {
+        waiting::remove_snapshot(ctx, name, snapshot).await;
+    }
     if written.is_err() && args.stop {
         ctx.print.note(&format!("note: grain {name} may be stopped: scrapctl start {name}"));
     }
@@ -60,6 +64,8 @@ struct Export<'a> {
     ctx: &'a Ctx,
     grain: &'a GrainView,
     folder: &'a Path,
+    /// The snapshot to remove, also after an interrupt.
+    snapshot: OnceLock<String>,
 }
 
 impl Export<'_> {
@@ -167,29 +173,21 @@ impl Export<'_> {
 
     /// Writes all volumes from one snapshot.
     async fn volumes(&self) -> Result<()> {
-        let Self { ctx, grain, folder } = self;
-        let snapshot = format!("export-{}", ctx.clock().now.0);
-        waiting::take_snapshot(ctx, &grain.metadata.name, &snapshot).await?;
-        let copied = async {
-            let spec = waiting::read(ctx, &grain.metadata.name).await?.spec;
-            if spec.incoming().is_some()
-                || !Version::of(&grain.spec).is_some_and(|it| it.is_in(&spec))
-            {
-                let message =
-                    format!("grain {} is being updated, or waits for its data", self.name());
-                return Err(CommandFailure::local_with_hint(
-                    message,
-                    "repeat the command when its services run",
-                ));
-            }
-            ctx.print.note("copying the volumes");
-            let call =
-                self.download("download").query("snapshot", &snapshot).query("path", "/volumes");
-            files::save_folder(ctx, ctx.client.open(&call).await?, &folder.join(VOLUMES)).await
-        };
-        let copied = copied.await;
-        waiting::remove_snapshot(ctx, &grain.metadata.name, &snapshot).await;
-        copied
+        let Self { ctx, grain, folder, snapshot } = self;
+        let snapshot = snapshot.get_or_init(|| format!("export-{}", ctx.clock().now.0));
+        waiting::take_snapshot(ctx, &grain.metadata.name, snapshot).await?;
+        let spec = waiting::read(ctx, &grain.metadata.name).await?.spec;
+        if spec.incoming().is_some() || !Version::of(&grain.spec).is_some_and(|it| it.is_in(&spec))
+        {
+            let message = format!("grain {} is being updated, or waits for its data", self.name());
+            return Err(CommandFailure::local_with_hint(
+                message,
+                "repeat the command when its services run",
+            ));
+        }
+        ctx.print.note("copying the volumes");
+        let call = self.download("download").query("snapshot", snapshot).query("path", "/volumes");
+        files::save_folder(ctx, ctx.client.open(&call).await?, &folder.join(VOLUMES)).await
     }
 
     /// Prints what the project lacks.
