@@ -250,7 +250,7 @@ fn port(spec: &GrainSpec, PublishedPort { port, target, protocol }: &PublishedPo
     let is_open = spec.ingress.iter().any(|rule| {
         let has_port = rule.port == Some(*port)
             || rule.ports.is_some_and(|it| (it.first..=it.last).contains(port));
-        has_port && rule.protocol == *protocol && is_for_all(rule)
+        has_port && rule.protocol.each(true).contains(protocol) && is_for_all(rule)
     });
     let address = if is_open { "" } else { "127.0.0.1:" };
     format!("{address}{port}:{target}/{}", json!(protocol).as_str().unwrap_or("tcp"))

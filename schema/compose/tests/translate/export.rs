@@ -40,3 +40,14 @@ fn exported_project_translates_to_the_same_application() {
         assert_eq!(again.private.variables, first.private.variables);
     }
 }
+
+#[test]
+fn port_is_published_if_a_rule_for_its_protocol_opens_it() {
+    let project = accepted(run("services: {a: {image: x, ports: ['53:53/udp']}}", &[]));
+    for (protocol, port) in [("any", "53:53/udp"), ("tcp", "127.0.0.1:53:53/udp")] {
+        let mut spec = project.document(None, Some("lan"))["spec"].take();
+        spec["ingress"][0]["protocol"] = protocol.into();
+        let file = compose_file(&serde_json::from_value(spec).unwrap(), &project.app);
+        assert_eq!(file["services"]["a"]["ports"][0], port);
+    }
+}
