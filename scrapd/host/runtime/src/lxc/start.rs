@@ -194,10 +194,8 @@ impl Containers {
         let mut command =
             self.tool_command(&self.tools.start, grain, &["-F", "-C", "-q", "-l", "INFO"])?;
         command.extend(["-o", "/proc/self/fd/2", "--"].map(str::to_owned));
-        command.append(&mut start.command);
-        if command.last().is_some_and(|last| last == "--") {
-            command.push(INIT.to_owned());
-        }
+        command.push(program.clone());
+        command.extend(start.command.drain(..).skip(1));
         let order = SystemOrder {
             scope: ContainerScope { ids: Some(system.ids), ..self.scope(grain)? },
             halt: self.tool_command(&self.tools.stop, grain, &["--nowait", "--nokill"])?,
