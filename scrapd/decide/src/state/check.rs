@@ -165,7 +165,9 @@ fn ownership(cluster: &Cluster, grain: &Grain, found: &mut Vec<Contradiction>) {
     found.extend(unknown.map(|node| Contradiction::StandbyUnknown { grain: id, node: *node }));
     match grain.owner {
         None => {
-            if grain.epoch != Epoch::default() || grain.started.is_some() {
+            // A recovery raises the epochs of all grains.
+            let had_owner = grain.epoch != Epoch::default() && cluster.generation() == 0;
+            if had_owner || grain.started.is_some() {
                 found.push(Contradiction::Ownerless { grain: id });
             }
         }

@@ -1,14 +1,14 @@
 //! Table tests of a recovery from n1: which nodes become stale, what waits, and what comes back.
 
 use scrap_schema::command::Command;
-use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
+use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::node::{NodeRole, RenewalStatus};
 use scrap_schema::operation::{OperationState, Work};
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::{Bytes, Span};
 
 use crate::facts::observed::Observed;
-use crate::fixture::{TestCluster, WEB, copy, new_node, snapshot};
+use crate::fixture::{TestCluster, WEB, copy, new_node, snapshot, text};
 use crate::leader::{lease, plan_cluster, voters};
 use crate::state::cluster::{Liveness, generation_after};
 use crate::state::refusal::Refusal;
@@ -67,6 +67,15 @@ fn recovery_makes_others_stale_and_waits_for_confirmation() {
     let plan = plan_cluster(&world.cluster, &world.observed, world.now);
     let to = plan.commands.iter().find_map(target);
     assert_eq!(to, Some(NodeId(1)), "{plan:?}");
+}
+
+#[test]
+fn recovery_leaves_an_unplaced_grain_consistent() {
+    let mut world = TestCluster::web(&[2]);
+    let (operation, definition) = (OperationId(7), text("mail"));
+    world.apply_ok(Command::CreateGrain { grain: MAIL, operation, definition });
+    recover(&mut world, 1);
+    assert_eq!(crate::state::check::check_invariants(&world.cluster), []);
 }
 
 #[test]
