@@ -43,7 +43,7 @@ async fn fork(ctx: &Ctx, args: OrphanForkArgs) -> Result<()> {
         dry_run: args.dry_run,
     };
     let call = ApiCall::post(&["orphans", &args.orphan.id, "fork"]).json(&body);
-    start_operation(ctx, &call, args.dry_run, args.wait).await
+    plan_or_start(ctx, &call, args.dry_run, args.wait).await
 }
 
 async fn promote(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
@@ -52,10 +52,10 @@ async fn promote(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
     if !args.dry_run && !args.yes {
         let name = name(&get_orphan(ctx, &args.orphan.id).await?);
         // Show the plan before asking for confirmation.
-        start_operation(ctx, &call(true), true, args.wait).await?;
+        plan_or_start(ctx, &call(true), true, args.wait).await?;
         grain::confirm(ctx, &format!("This replaces the data of grain {name}."), &name)?;
     }
-    start_operation(ctx, &call(args.dry_run), args.dry_run, args.wait).await
+    plan_or_start(ctx, &call(args.dry_run), args.dry_run, args.wait).await
 }
 
 async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
@@ -64,13 +64,13 @@ async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
     if !args.dry_run && !args.yes {
         let orphan = get_orphan(ctx, &args.orphan.id).await?;
         // Show the plan: only the cluster can determine whether data is deleted or only an entry of the list.
-        start_operation(ctx, &call(None, true), true, args.wait).await?;
+        plan_or_start(ctx, &call(None, true), true, args.wait).await?;
         grain::confirm(ctx, "This cannot be undone.", &name(&orphan))?;
     }
-    start_operation(ctx, &call(local_user(ctx), args.dry_run), args.dry_run, args.wait).await
+    plan_or_start(ctx, &call(local_user(ctx), args.dry_run), args.dry_run, args.wait).await
 }
 
-async fn start_operation(ctx: &Ctx, call: &ApiCall, dry_run: bool, wait: WaitArgs) -> Result<()> {
+async fn plan_or_start(ctx: &Ctx, call: &ApiCall, dry_run: bool, wait: WaitArgs) -> Result<()> {
     let reply = with_id_hint(ctx.client.send(call).await)?;
     if dry_run {
         return grain::show_plan(ctx, &reply.json()?);
