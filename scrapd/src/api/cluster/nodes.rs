@@ -202,7 +202,7 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
     responses(PlannedOrStarted))]
 pub(crate) async fn drain(api: Api, Named(name): Named, request: OperationRequest) -> ApiResult {
     // A dry run rejects an invalid `wait`, too.
-    request.wait_limit()?;
+    request.validate_wait()?;
     let body: DrainBody = request.json_or_default()?;
     let node = find_node_id(&api, &name)?;
     api.refresh_child_datasets([node]).await;

@@ -127,7 +127,7 @@ pub(crate) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry
     request_body(content = BackupRestoreBody, description = "May be left out"),
     responses(PlannedOrStarted))]
 pub(crate) async fn restore(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
-    request.wait_limit()?;
+    request.validate_wait()?;
     let body: BackupRestoreBody = request.json_or_default()?;
     api.ensure_linearizable().await?;
     let (command, steps) =

@@ -184,7 +184,7 @@ impl Deref for OperationRequest {
 impl OperationRequest {
     /// Returns how long the client waits. Fails if the query has another parameter than `wait`. Call this before a
     /// proposal, so that an invalid request changes nothing.
-    pub(crate) fn wait_limit(&self) -> ApiResult<Option<Duration>> {
+    pub(crate) fn validate_wait(&self) -> ApiResult<Option<Duration>> {
         self.wait(&self.query(&["wait"])?)
     }
 
@@ -200,7 +200,7 @@ impl OperationRequest {
 
     /// Waits for an operation, and returns it as a response: 202 while it runs, 200 if it has ended.
     pub(crate) async fn respond(&self, api: &Api, id: OperationId) -> ApiResult {
-        let (index, view) = api.operation_after(id, self.wait_limit()?, &self.closing).await?;
+        let (index, view) = api.operation_after(id, self.validate_wait()?, &self.closing).await?;
         let location = [(header::LOCATION, format!("/v1/operations/{}", view.id))];
         let response = (location, json_response(index, &view)).into_response();
         if view.state.is_final() {

@@ -109,7 +109,7 @@ pub(crate) async fn create(api: Api, request: OperationRequest) -> ApiResult {
 
 /// Creates a grain or a volume.
 pub(crate) async fn create_of_kind(api: &Api, request: &OperationRequest, kind: &str) -> ApiResult {
-    request.wait_limit()?;
+    request.validate_wait()?;
     let manifest = request.manifest()?;
     if manifest.kind.name() != kind {
         return Err(wrong_kind(&manifest.kind, kind));

@@ -73,7 +73,7 @@ fn check_visible(api: &Api, principal: &Principal, id: OperationId) -> ApiResult
 pub(crate) async fn cancel(api: Api, Named(id): Named, request: OperationRequest) -> ApiResult {
     request.query(&["wait"])?;
     request.expect_no_body()?;
-    request.wait_limit()?;
+    request.validate_wait()?;
     let operation: OperationId = id.parse()?;
     check_visible(&api, &request.principal, operation)?;
     let drains = api.read(|cluster| {

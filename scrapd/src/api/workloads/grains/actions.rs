@@ -34,7 +34,7 @@ pub(crate) async fn start_operation(
     work: Work,
     definition: Option<GrainDefinition>,
 ) -> ApiResult {
-    request.wait_limit()?;
+    request.validate_wait()?;
     let operation = fresh_operation();
     let command = Command::StartOperation { operation, work, definition };
     let outcome = api.propose(request, command).await?;
