@@ -161,12 +161,12 @@ impl TerminalSession {
     }
 
     async fn handle_input(&mut self, input: TerminalInput) {
-        let Some(terminal) = &mut self.terminal else { return };
-        match input {
+        match (input, &mut self.terminal) {
             // A program that accepts no more input has ended or will end soon.
-            TerminalInput::Input(typed) => drop(terminal.write_all(&typed).await),
-            TerminalInput::Resize(window) => drop(terminal.resize(window)),
-            TerminalInput::End => {
+            (TerminalInput::Input(typed), Some(it)) => drop(it.write_all(&typed).await),
+            (TerminalInput::Resize(window), Some(it)) => drop(it.resize(window)),
+            (TerminalInput::Input(_) | TerminalInput::Resize(_), None) => (),
+            (TerminalInput::End, _) => {
                 self.program.end(None, Some("the client has ended the session".to_owned()));
             }
         }
