@@ -297,8 +297,9 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
     // Processor time may be reserved twice, because it is shared and not used up.
     let cpu = load.cpu.0.saturating_add(resources.cpu.0);
     let limit = node.facts.cpu.0.saturating_mul(2);
-    // A grain with automatic CPU runs with what is left.
-    if cpu > limit && !wanted.spec.has_auto_cpu() {
+    // A grain with automatic CPU runs with what is left. So does a test, for which no other node may be possible.
+    let is_test = wanted.grain.is_some_and(|it| it.backups.is_test);
+    if cpu > limit && !wanted.spec.has_auto_cpu() && !is_test {
         unfit.push(Unfit::Cpu { missing: MilliCpu(cpu.saturating_sub(limit)) });
     }
 }

@@ -70,6 +70,11 @@ fn every_refusal_names_what_is_missing() {
     check(memory, Copy, "");
     let cpu = |world: &mut TestCluster| grain(world, WEB).spec.resources.cpu = MilliCpu(8_100);
     check(cpu, Run, "needs 0.1 more cpu");
+    let restore_test = |world: &mut TestCluster| {
+        cpu(world);
+        grain(world, WEB).backups.is_test = true;
+    };
+    check(restore_test, Run, "");
     let disk = |world: &mut TestCluster| node(world, 2).facts.disk = Bytes(1 << 29);
     check(disk, Run, "needs 512.0 MiB more disk");
     check(disk, Copy, "needs 512.0 MiB more disk");
