@@ -266,7 +266,10 @@ pub(crate) fn starting(view: PlannerInput<'_>, grain: &Grain) -> BlockedReason {
     if let Some(what) = start_obstacle(view.cluster, grain) {
         return BlockedReason::Lacks { what };
     }
-    BlockedReason::Starting { owner, problem: start_failure(view, grain) }
+    match start_failure(view, grain) {
+        None if grain.is_volume() && !grain.has_dataset => BlockedReason::Working { owner },
+        problem => BlockedReason::Starting { owner, problem },
+    }
 }
 
 /// Returns why a grain does not run, as its owner reports it: an action has failed, or the program ends again and again.
