@@ -12,7 +12,12 @@ impl Sleeper {
     fn start(dir: &Path, environment: &[(&str, &str)]) -> Self {
         let mut command = Command::new("sleep");
         command.arg("600").env_clear().current_dir(dir).envs(environment.iter().copied());
-        Self(command.spawn().unwrap())
+        let sleeper = Self(command.spawn().unwrap());
+        // `spawn` can return before the kernel has stored the new command line.
+        while !contains(&arguments(sleeper.0.id()), b"sleep") {
+            std::thread::yield_now();
+        }
+        sleeper
     }
 }
 
