@@ -4,6 +4,8 @@
 //!
 //! **Never:** force the creation of a pool. A disk with partitions, a known signature or random bytes is not empty.
 
+pub mod backing;
+
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
