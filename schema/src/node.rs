@@ -17,6 +17,7 @@ use crate::time::{BootTime, Timestamp};
 use crate::unit::{Bytes, MilliCpu, Span};
 
 mod child_datasets;
+mod disks;
 mod migration_facts;
 mod offer;
 mod pool;
@@ -26,6 +27,7 @@ mod streams;
 mod sync;
 
 pub use child_datasets::ChildDatasets;
+pub use disks::{DiskFacts, DiskHealth, MemberRole, PoolMember, Smart};
 pub use migration_facts::MigrationFacts;
 pub use offer::{DeviceKind, NodeDevice, NodeOffer};
 pub use pool::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState};
@@ -230,6 +232,9 @@ pub struct Renewal {
     /// State of the storage. `None` before the first check.
     #[serde(default)]
     pub pool: Option<PoolFacts>,
+    /// The disks. `None`: they have not changed, or the version of the node does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disks: Option<Vec<DiskFacts>>,
     /// Problems of the grain network that the node could not repair.
     #[serde(default)]
     pub network: Vec<String>,

@@ -307,7 +307,7 @@ purge_data_dir() {
   delete "$data"/node.json* "$data"/node.key* "$data"/node.pem* "$data"/ca.key* "$data"/ca.pem* "$data"/raft.db* \
     "$data"/state.db* "$data"/snapshot-*.db "$data"/snapshot-*.tmp "$data"/last-run.json* "$data/left.behind" \
     "$data/init.unfinished" "$data/recover.unfinished" "$data"/restarts.json* "$data"/outages.json* \
-    "$data"/usage.json* "$data/lock"
+    "$data"/usage.json* "$data"/disks.json* "$data/lock"
   # An uploaded image can be the last copy, so only empty folders are removed.
   find "$data/images" -depth -type d -empty -delete -print 2>/dev/null | sed 's/^/Deleted /'
   for path in "$data"/* "$data"/.[!.]*; do

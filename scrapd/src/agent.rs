@@ -19,6 +19,7 @@ mod battery;
 mod child_datasets;
 mod clean_shutdown;
 mod copy_preparation;
+mod disks;
 pub mod execute;
 mod first_answer;
 mod gates;
@@ -183,6 +184,7 @@ fn start_loops(
     tasks.spawn(gates::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
+    tasks.spawn(disks::watch(local.clone(), shutdown.clone()));
     tasks.spawn(memory_pressure::watch(local.clone(), shutdown.clone()));
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
     tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));

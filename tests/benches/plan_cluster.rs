@@ -283,6 +283,7 @@ fn node_report() -> NodeReport {
         received: NOW.wall,
         usage: NodeUsage::default(),
         pool: None,
+        disks: Vec::new(),
         network: Vec::new(),
         runtime: None,
         limits: None,

@@ -55,6 +55,21 @@ async fn test_degraded_pool(lab: &Lab, web: &WebSite, pid: &str) -> anyhow::Resu
     check_recovered(lab, "ben", pid).await
 }
 
+/// Overwrites one half of this mirror, except for its labels.
+async fn test_repaired_errors(lab: &Lab, pid: &str) -> anyhow::Result<()> {
+    let (pool, second) = (format!("{}-ben", lab.name), lab.dir.join("nodes/ben/second.img"));
+    let second = second.display();
+    let wait = format!("while zpool status {pool} | grep -q 'in progress'; do sleep 0.1; done");
+    let damage =
+        format!("{wait}; fallocate -p -o 4M -l 2000M {second}; zpool scrub {pool}; {wait}");
+    lab.sh("ben", &damage).await?;
+    let status = lab.wait_for_output(&["status"], "checksum errors").await?;
+    assert!(status.contains(&format!("disk at {second} is failing")), "{status}");
+    assert!(status.contains(&format!("`zpool clear {pool}`")), "{status}");
+    lab.sh("ben", &format!("zpool clear {pool}")).await?;
+    check_recovered(lab, "ben", pid).await
+}
+
 /// Waits until `scrapctl status` reports the problem and the grain. The node can notice it before the copy of the grain
 /// does.
 async fn wait_for_status(lab: &Lab, named: &str) -> anyhow::Result<()> {
@@ -121,6 +136,7 @@ async fn missing_tools_and_pools_are_reported_and_recover() -> anyhow::Result<()
     let web = launch_web(&lab).await?;
     let (ada, ben) = (daemon_usage(&lab, "ada").await?.0, daemon_usage(&lab, "ben").await?.0);
     test_degraded_pool(&lab, &web, &ben).await?;
+    test_repaired_errors(&lab, &ben).await?;
     test_exported_pool(&lab, &web, &ben).await?;
     test_missing_zfs(&lab, &web, &ben).await?;
     test_missing_lxc_start(&lab, &web, &ada).await?;

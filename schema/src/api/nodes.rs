@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{GrainUsage, MetadataView};
 use crate::fence::ConfirmedBy;
 use crate::id::Name;
-use crate::node::{Addresses, Battery, NodeFacts, NodeRole, NodeUsage, PoolFacts};
+use crate::node::{Addresses, Battery, DiskFacts, NodeFacts, NodeRole, NodeUsage, PoolFacts};
 use crate::spec::NodeSpec;
 
 /// A node, as the API returns it.
@@ -60,6 +60,9 @@ pub struct NodeStatus {
     /// State of the storage. Absent if the leader has no report of the node yet.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub pool: Option<PoolFacts>,
+    /// The disks of the pool and of the system. Only nodes with ZFS report them.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub disks: Vec<DiskFacts>,
     /// Problems of the grain network.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub network: Vec<String>,

@@ -65,6 +65,9 @@ pub struct PoolFacts {
     /// Whether a scrub or a repair is in progress.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub busy: bool,
+    /// Progress of the resilver that is running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resilvered_percent: Option<u8>,
     /// Description of the problem, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,

@@ -2,7 +2,7 @@
 
 use scrap_schema::api::{FenceTest, NodeState, NodeView};
 use scrap_schema::fence::FenceSpec;
-use scrap_schema::node::{NodeRole, PoolFacts, PoolState};
+use scrap_schema::node::{DiskFacts, DiskHealth, NodeRole, PoolFacts, PoolState};
 
 use super::grains::field;
 use super::grid::{Cell, Column, Grid};
@@ -198,6 +198,8 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     if let Some(pool) = &status.pool {
         field("storage", &storage(pool, clock, theme));
     }
+    let lines = status.disks.iter().flat_map(|disk| disk_lines(disk, clock, theme));
+    lines.enumerate().for_each(|(at, line)| field(if at == 0 { "disks" } else { "" }, &line));
     field("runs", &names(&Vec::from_iter(&facts.runtimes), theme));
     let network = facts.network.as_deref().map(clean);
     field("uplink", network.as_deref().unwrap_or(theme.dash()));
@@ -235,7 +237,9 @@ fn storage(pool: &PoolFacts, clock: &LocalClock, theme: Theme) -> String {
     if pool.errors > 0 {
         text.push_str(&format!(", {}", theme.paint(Tone::Bad, &count(pool.errors, "error"))));
     }
-    if pool.busy {
+    if let Some(percent) = pool.resilvered_percent {
+        text.push_str(&format!(", {percent}% resilvered"));
+    } else if pool.busy {
         text.push_str(", being scrubbed or repaired");
     }
     if let Some(scrubbed) = pool.scrubbed {
@@ -245,6 +249,29 @@ fn storage(pool: &PoolFacts, clock: &LocalClock, theme: Theme) -> String {
         text.push_str(&format!(": {}", clock.localize(problem)));
     }
     text
+}
+
+/// Returns a line with the health of a disk, and indented ones with the reasons.
+fn disk_lines(disk: &DiskFacts, clock: &LocalClock, theme: Theme) -> Vec<String> {
+    let health = disk.health.to_string();
+    let mut summary = vec![match disk.health {
+        DiskHealth::Good => theme.paint(Tone::Good, &health),
+        DiskHealth::Failing => theme.paint(Tone::Bad, &health),
+        DiskHealth::Unknown => health,
+    }];
+    summary.extend(disk.size.map(|size| size.rounded()));
+    summary.extend(disk.member.as_ref().map(|it| format!("pool {}", clean(&it.pool))));
+    summary.extend(disk.is_system.then(|| "system".to_owned()));
+    let mut details = disk.problems.clone();
+    if let Some(smart) = &disk.smart {
+        let mut parts = vec![format!("SMART read {}", clock.ago(smart.checked))];
+        parts.extend(smart.defects().map(|(kind, number)| format!("{number} {kind}")));
+        parts.extend(smart.wear_percent.map(|percent| format!("{percent}% worn")));
+        details.push(parts.join(", "));
+    }
+    details.extend(disk.smart_error.as_ref().map(|why| format!("no SMART: {why}")));
+    let first = format!("{}: {}", clean(&disk.label()), summary.join(", "));
+    [first].into_iter().chain(details.iter().map(|it| format!("  {}", clean(it)))).collect()
 }
 
 pub(super) fn names(names: &[impl std::fmt::Display], theme: Theme) -> String {

@@ -1,6 +1,7 @@
 //! Formats the health of the cluster: one line, then the reasons and the notices.
 
 use scrap_schema::api::{ClusterHealth, ClusterView, LeaseView};
+use scrap_schema::codes::FindingCode;
 use scrap_schema::timing::{Preset, Timing};
 
 use super::backups;
@@ -63,6 +64,14 @@ pub(crate) fn text(
     );
     for reason in &cluster.reasons {
         text.push_str(&format!("  {}\n", clock.localize(reason)));
+        let finding = cluster.findings.iter().find(|it| it.message == *reason);
+        // No other command shows the remedy for these.
+        let codes = [FindingCode::DiskFailing, FindingCode::SyncSilent];
+        if let Some(hint) =
+            finding.filter(|it| codes.contains(&it.code)).and_then(|it| it.hint.as_ref())
+        {
+            text.push_str(&format!("    hint: {}\n", clock.localize(hint)));
+        }
     }
     for view in &cluster.waiting {
         text.push_str(&waiting(view, clock, theme));

@@ -228,6 +228,7 @@ pub(crate) fn node(of: &str) -> NodeView {
         runtime: None,
         can_sync: false,
         pool: None,
+        disks: Vec::new(),
         reserved: GrainUsage {
             cpu: MilliCpu(500),
             memory: Bytes(256 * MIB),

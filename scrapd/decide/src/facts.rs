@@ -4,6 +4,7 @@
 //! **Invariant:** facts differ between nodes, so they reach the replicated state only as commands.
 
 pub mod availability;
+pub mod disks;
 pub mod freshness;
 pub(crate) mod host;
 pub mod host_alerts;

@@ -210,6 +210,7 @@ impl TestCluster {
             wall: self.now.wall,
             usage: NodeUsage::default(),
             pool: self.pools.get(&number).cloned(),
+            disks: None,
             network: Vec::new(),
             runtime: None,
             limits: None,

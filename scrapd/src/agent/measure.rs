@@ -212,6 +212,7 @@ async fn read_pool(local: &LocalNode) -> PoolFacts {
             free,
             scrubbed: health.scrubbed,
             busy: health.busy,
+            resilvered_percent: health.resilvered_percent,
             what: health.what.or_else(|| full_data_folder(local)),
         },
     }

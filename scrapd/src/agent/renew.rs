@@ -15,7 +15,7 @@ use scrap_host::runtime::guard::Token;
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, GrainId, NodeId};
 use scrap_schema::node::{
-    Addresses, GrainReport, NodeFacts, Renewal, RenewalAnswer, RenewalStatus,
+    Addresses, DiskFacts, GrainReport, NodeFacts, Renewal, RenewalAnswer, RenewalStatus,
 };
 use scrap_schema::timing::Timing;
 use tokio_util::sync::CancellationToken;
@@ -55,6 +55,7 @@ pub struct Renewer {
 struct LastReport {
     leader: Option<(NodeId, u64)>,
     reports: BTreeMap<GrainId, GrainReport>,
+    disks: Vec<DiskFacts>,
     full: bool,
 }
 
@@ -265,6 +266,7 @@ async fn renew_once(
     });
     let (full, now) = (last_report.needs_all(reports.as_ref()), clock::now());
     let reports = reports.unwrap_or_default();
+    let disks = local.agent.with(|state| state.disks.clone());
     let renewal = Renewal {
         node: local.me,
         boot,
@@ -273,6 +275,7 @@ async fn renew_once(
         wall: now.wall,
         usage,
         pool,
+        disks: (!last_report.full || disks != last_report.disks).then(|| disks.clone()),
         network,
         runtime: local.host.runtime.problem(),
         apps: scrap_host::app::missing_programs(),
@@ -290,6 +293,7 @@ async fn renew_once(
         return None;
     };
     last_report.full = !answer.wants_full;
+    last_report.disks = disks;
     last_report.reports = if last_report.full { reports } else { BTreeMap::new() };
     let verdict = answer.verdict;
     local.agent.with(|state| state.contact.record_answer(leader, now.wall, answer.silence));

@@ -21,7 +21,7 @@ use scrap_host::os::processes::Usage;
 use scrap_host::storage::datasets::{Dataset, DatasetRole};
 use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
-use scrap_schema::node::{GrainReport, NodeUsage, PoolFacts};
+use scrap_schema::node::{DiskFacts, GrainReport, NodeUsage, PoolFacts};
 use scrap_schema::route::RouteCheck;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::spec::HostName;
@@ -47,6 +47,8 @@ pub struct AgentState {
     pub facts: HostFacts,
     /// This node's side of its lease.
     lease_holder: LeaseHolder,
+    /// The disks of the pool and of the system.
+    pub(crate) disks: Vec<DiskFacts>,
     /// The alerts that this node has reported.
     pub(crate) raised_alerts: RaisedAlerts,
     /// The start of the daemon that is registered.

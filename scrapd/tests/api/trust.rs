@@ -51,6 +51,7 @@ async fn node_can_only_send_its_own_reports() {
         wall: Timestamp(1),
         usage: Default::default(),
         pool: None,
+        disks: None,
         network: Vec::new(),
         runtime: None,
         limits: None,

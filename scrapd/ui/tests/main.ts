@@ -9,4 +9,5 @@ import './routes';
 import './settings';
 import './access';
 import './volumes';
+import './disks';
 import './failures';

@@ -352,6 +352,7 @@ impl SimMachine {
             wall: self.now(now).wall,
             usage: NodeUsage { cpu: MilliCpu(0), memory: Bytes(0), disk: used },
             pool: Some(self.pool_facts(sizes)),
+            disks: None,
             network: Vec::new(),
             runtime: None,
             limits: None,

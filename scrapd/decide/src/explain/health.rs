@@ -17,6 +17,7 @@ mod child_datasets;
 mod cluster;
 mod conditions;
 mod copies;
+mod disks;
 mod git;
 mod grain;
 mod input;

@@ -13,7 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
-use scrap_schema::node::{CopyReport, DataReport, GrainReport, NodeUsage, PoolFacts, Renewal};
+use scrap_schema::node::{
+    CopyReport, DataReport, DiskFacts, GrainReport, NodeUsage, PoolFacts, Renewal,
+};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::unit::{Bytes, Span};
@@ -93,6 +95,8 @@ pub struct NodeReport {
     pub usage: NodeUsage,
     /// State of its storage.
     pub pool: Option<PoolFacts>,
+    /// Its disks.
+    pub disks: Vec<DiskFacts>,
     /// Problems with the network of its grains.
     pub network: Vec<String>,
     /// Why it cannot start grains. `None`: its runtime can.
@@ -217,6 +221,9 @@ impl Observed {
         stored.received = now.wall;
         stored.usage = renewal.usage;
         stored.pool.clone_from(&renewal.pool);
+        if let Some(disks) = &renewal.disks {
+            stored.disks.clone_from(disks);
+        }
         self.growth.entry(renewal.node).or_default().record(renewal.pool.as_ref(), now.boot);
         stored.network.clone_from(&renewal.network);
         stored.runtime.clone_from(&renewal.runtime);
@@ -479,6 +486,7 @@ impl NodeReport {
             received: now.wall,
             usage: renewal.usage,
             pool: renewal.pool.clone(),
+            disks: Vec::new(),
             network: renewal.network.clone(),
             runtime: renewal.runtime.clone(),
             apps: renewal.apps.clone(),

@@ -1,17 +1,21 @@
-//! Lists the disks of a Linux machine, and creates a ZFS pool on empty ones.
+//! Lists the disks of a Linux machine, reads their health, and creates a ZFS pool on empty ones.
 //!
 //! **Invariant:** only [`create_pool`] writes to a disk.
 //!
 //! **Never:** force the creation of a pool. A disk with partitions, a known signature or random bytes is not empty.
 
 pub mod backing;
+pub mod inventory;
+pub mod smart;
 
 use std::collections::BTreeSet;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use scrap_schema::unit::Bytes;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::io::AsyncReadExt as _;
 
 use crate::run::output;
 use crate::sys::paths::DISKS;
@@ -20,7 +24,7 @@ use crate::sys::paths::DISKS;
 const SIZE_MIN: u64 = 256 << 20;
 
 /// A whole disk.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Disk {
     /// Its device, such as `/dev/sdb`.
     pub path: PathBuf,
@@ -44,7 +48,7 @@ impl Disk {
     #[must_use]
     pub fn description(&self) -> String {
         let named = [&self.model, &self.serial].into_iter().flatten();
-        let named = named.map(|text| text.trim().replace(char::is_control, "?"));
+        let named = named.filter_map(|text| printable(text));
         let parts: Vec<String> = [Bytes(self.size).rounded()].into_iter().chain(named).collect();
         format!("{} ({})", self.path.display(), parts.join(", "))
     }
@@ -71,11 +75,43 @@ impl Disk {
     }
 }
 
+/// Returns a text of a disk's firmware without padding and control characters, unless it is empty.
+fn printable(text: &str) -> Option<String> {
+    Some(text.trim().replace(char::is_control, "?")).filter(|it| !it.is_empty())
+}
+
+/// The empty disks of the machine. They are only read again after a change, so that they can sleep.
+#[derive(Debug, Default)]
+pub struct EmptyDisks {
+    candidates: Vec<Disk>,
+    probed: Vec<Disk>,
+}
+
+impl EmptyDisks {
+    /// Returns the smallest one with at least this size, as a path that survives a reboot and needs no quotes.
+    pub async fn smallest(&mut self, size: Bytes) -> Option<String> {
+        let mut candidates = physical_disks().await.ok()?;
+        candidates.retain(|it| it.obstacle().is_none());
+        if candidates != self.candidates {
+            (self.probed, self.candidates) = (probe(candidates.clone()).await, candidates);
+        }
+        let fitting = self.probed.iter().filter(|it| it.obstacle().is_none() && it.size >= size.0);
+        let path =
+            fitting.min_by_key(|it| it.size)?.stable_path().into_os_string().into_string().ok()?;
+        let is_plain = path.chars().all(|it| it.is_ascii_alphanumeric() || "/_-.:+".contains(it));
+        (is_plain && path.starts_with(DISKS)).then_some(path)
+    }
+}
+
 /// Returns the disks, without those in memory and on ZFS volumes.
 ///
 /// # Errors
 /// If `lsblk` is missing or fails.
 pub async fn list() -> io::Result<Vec<Disk>> {
+    Ok(probe(physical_disks().await?).await)
+}
+
+async fn physical_disks() -> io::Result<Vec<Disk>> {
     let is_virtual = |disk: &Disk| {
         let path = disk.path.to_string_lossy();
         ["/dev/zram", "/dev/zd", "/dev/ram"].iter().any(|prefix| path.starts_with(prefix))
@@ -91,7 +127,7 @@ pub async fn list() -> io::Result<Vec<Disk>> {
 /// If it is none.
 pub async fn find(path: &Path) -> io::Result<Disk> {
     let path = path.canonicalize()?;
-    let found = read(&[&path.to_string_lossy()]).await?.into_iter().next();
+    let found = probe(read(&[&path.to_string_lossy()]).await?).await.into_iter().next();
     let found = found.filter(|disk| ["disk", "loop"].contains(&disk.r#type.as_str()));
     found.ok_or_else(|| io::Error::other("it is not a whole disk"))
 }
@@ -99,8 +135,11 @@ pub async fn find(path: &Path) -> io::Result<Disk> {
 async fn read(paths: &[&str]) -> io::Result<Vec<Disk>> {
     // Only with `NAME`, partitions are children.
     let columns = "NAME,PATH,SIZE,TYPE,RO,MODEL,SERIAL,FSTYPE,PTTYPE,MOUNTPOINT";
-    let text = output("lsblk", &[&["--json", "--bytes", "-o", columns], paths].concat()).await?;
-    let mut disks = parse(&text)?;
+    lsblk(&[&["-o", columns], paths].concat()).await
+}
+
+/// Reads the disks that appear to be empty.
+async fn probe(mut disks: Vec<Disk>) -> Vec<Disk> {
     for disk in disks.iter_mut().filter(|disk| disk.obstacle().is_none()) {
         // lsblk has the signatures from udev, which can be outdated or absent. Without `--all`, wipefs only reads.
         let found = output("wipefs", &["-i", "-O", "TYPE", &disk.path.to_string_lossy()]).await;
@@ -108,11 +147,14 @@ async fn read(paths: &[&str]) -> io::Result<Vec<Disk>> {
             Ok(found) => found.split_whitespace().next().map(str::to_owned),
             Err(_) => Some("something that cannot be read".to_owned()),
         };
-        let mut start = vec![0; 64 << 10];
-        let read = std::fs::File::open(&disk.path).and_then(|mut it| it.read_exact(&mut start));
-        disk.is_random = disk.fstype.is_none() && read.is_ok() && looks_random(&start);
+        if disk.fstype.is_none() {
+            let mut start = vec![0; 64 << 10];
+            let read =
+                async { tokio::fs::File::open(&disk.path).await?.read_exact(&mut start).await };
+            disk.is_random = read.await.is_ok() && looks_random(&start);
+        }
     }
-    Ok(disks)
+    disks
 }
 
 /// A random sector has about 221 different values. What `wipefs` leaves of a header has far fewer. A file system on
@@ -123,12 +165,13 @@ fn looks_random(bytes: &[u8]) -> bool {
     written.peek().is_some() && written.all(|values| values > 180)
 }
 
-fn parse(text: &str) -> io::Result<Vec<Disk>> {
+async fn lsblk<T: DeserializeOwned>(arguments: &[&str]) -> io::Result<Vec<T>> {
     #[derive(Deserialize)]
-    struct Listing {
-        blockdevices: Vec<Disk>,
+    struct Listing<T> {
+        blockdevices: Vec<T>,
     }
-    Ok(serde_json::from_str::<Listing>(text)?.blockdevices)
+    let text = output("lsblk", &[&["--json", "--bytes"], arguments].concat()).await?;
+    Ok(serde_json::from_str::<Listing<T>>(&text)?.blockdevices)
 }
 
 /// Creates a pool on one disk, or a mirror of several.
@@ -175,8 +218,8 @@ mod tests {
             let mut disk =
                 json!({"path": "/dev/sdb", "size": 1 << 30, "type": "disk", "ro": false});
             disk[key] = value;
-            let disks = parse(&json!({"blockdevices": [disk]}).to_string()).unwrap();
-            assert_eq!(disks[0].obstacle().as_deref(), expected, "{key}");
+            let disk: Disk = serde_json::from_value(disk).unwrap();
+            assert_eq!(disk.obstacle().as_deref(), expected, "{key}");
         }
     }
 }

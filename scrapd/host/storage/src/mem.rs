@@ -395,7 +395,14 @@ impl Datasets for MemDatasets {
 
     async fn health(&self) -> Result<PoolHealth> {
         let (state, scrubbed) = (PoolState::Online, None);
-        Ok(PoolHealth { state, errors: 0, scrubbed, busy: false, what: None })
+        Ok(PoolHealth {
+            state,
+            errors: 0,
+            scrubbed,
+            busy: false,
+            resilvered_percent: None,
+            what: None,
+        })
     }
 
     async fn scrub(&self, _before: Timestamp) -> Result<bool> {

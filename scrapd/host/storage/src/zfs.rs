@@ -64,6 +64,7 @@ mod fuzz_entry;
 mod health;
 mod kept;
 mod library;
+mod members;
 mod names;
 #[cfg(target_os = "linux")]
 mod nested;

@@ -18,6 +18,7 @@ import { LabelList, Names, Sentence } from '../parts/text';
 import { ago, count, size, span } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { ChecksCard } from './checks';
+import { DisksCard } from './disks';
 import { NODE_TONES, Pool } from './list';
 
 function Actions({ node: { metadata: { name }, spec, status } }: { node: Node }) {
@@ -76,6 +77,7 @@ function Summary({ node }: { node: Node }) {
         <GrainTable rows={own} empty="The node owns no grain." />
       </Card>
       <VolumesCard rows={useResource(volumes).data?.filter((it) => it.status.node === name) ?? []} />
+      {status.disks && <DisksCard rows={status.disks} />}
       {status.devices && <Devices rows={status.devices} />}
       <Card title="Machine">
         <Facts facts={[

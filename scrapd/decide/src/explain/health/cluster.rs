@@ -145,6 +145,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         }
     }
     for node in input.cluster.online_nodes() {
+        reasons.extend(super::disks::reason(input, node));
         let finding = |(code, text)| about_node(code, &node.name, text);
         reasons.extend(host_problems(input, node).into_iter().map(finding));
     }

@@ -53,6 +53,7 @@ pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
 #[must_use]
 pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let all = [
+        super::disks::notices(input),
         super::space::notices(input),
         zones::notices(input),
         maintenance::notices(input),

@@ -18,6 +18,7 @@ use crate::leader::plan::{BlockedReason, Subject};
 
 mod budget;
 mod copies;
+mod disks;
 mod hosts;
 mod labels;
 mod limits;

@@ -15,6 +15,8 @@ pub struct PoolHealth {
     pub scrubbed: Option<Timestamp>,
     /// Whether a scrub or a repair is running.
     pub busy: bool,
+    /// Progress of the resilver that is running.
+    pub resilvered_percent: Option<u8>,
     /// The problem and what to do about it, for the operator.
     pub what: Option<String>,
 }

@@ -306,7 +306,14 @@ impl Datasets for DirDatasets {
 
     async fn health(&self) -> Result<PoolHealth> {
         let (state, scrubbed) = (PoolState::Online, None);
-        Ok(PoolHealth { state, errors: 0, scrubbed, busy: false, what: None })
+        Ok(PoolHealth {
+            state,
+            errors: 0,
+            scrubbed,
+            busy: false,
+            resilvered_percent: None,
+            what: None,
+        })
     }
 
     async fn scrub(&self, _before: Timestamp) -> Result<bool> {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::stream::EnvelopeReader;
-use super::{dataset, diff, health, output, probe};
+use super::{dataset, diff, health, members, output, probe};
 
 /// Parses the bytes as output of `zfs` and `zpool`.
 pub fn parse_output(bytes: &[u8]) {
@@ -16,7 +16,7 @@ pub fn parse_output(bytes: &[u8]) {
     let _ = (output::parse_estimate(&text), output::parse_token_guids(&text));
     let _ = diff::parse_diff(&text, Path::new("/tank"), usize::MAX);
     let _ = (probe::ZfsVersion::parse(&text), probe::KernelVersion::parse(&text));
-    let _ = health::parse_status(&text);
+    let _ = (health::parse_status(&text), members::parse_members("tank", &text, &text));
 }
 
 /// Parses the bytes as a stream of another node. Returns how many bytes would have reached the pool, or `None` if the

@@ -23,7 +23,7 @@ impl ZfsBackend {
         if self.is_encrypted && state.takes_writes() {
             self.check_key(self.names.root()).await?;
         }
-        let PoolStatus { errors, scrubbed, busy, what: message, .. } =
+        let PoolStatus { errors, scrubbed, busy, resilvered_percent, what: message, .. } =
             parse_status(&self.tools.zpool(&["status", pool]).await?);
         let what = match state {
             PoolState::Online => {
@@ -39,7 +39,7 @@ impl ZfsBackend {
                 Some(format!("{pool}: {message} See `zpool status {pool}`."))
             }
         };
-        Ok(PoolHealth { state, errors, scrubbed, busy, what })
+        Ok(PoolHealth { state, errors, scrubbed, busy, resilvered_percent, what })
     }
 
     /// See `Datasets::scrub`.
@@ -97,6 +97,7 @@ pub(super) struct PoolStatus {
     /// itself starts them.
     scanned: Option<Timestamp>,
     busy: bool,
+    resilvered_percent: Option<u8>,
     what: Option<String>,
 }
 
@@ -125,6 +126,9 @@ pub(super) fn parse_status(text: &str) -> PoolStatus {
             "scan" | "scrub" => {
                 // A paused scrub counts as running: the operator who paused it has to resume it.
                 status.busy = value.contains("in progress") || value.contains("paused");
+                if status.busy && value.contains("resilver") {
+                    status.resilvered_percent = Some(parse_progress(text).unwrap_or(0));
+                }
                 let ended = value.rsplit_once(" on ").and_then(|(_, date)| parse_date(date.trim()));
                 let complete_scrub_words = ["scrub repaired", "scrub completed"];
                 let is_complete = complete_scrub_words.iter().any(|words| value.contains(words));
@@ -134,6 +138,11 @@ pub(super) fn parse_status(text: &str) -> PoolStatus {
         }
     }
     status
+}
+
+/// Parses the first text such as `57.17% done`.
+fn parse_progress(text: &str) -> Option<u8> {
+    text.split_once("% done")?.0.rsplit(' ').next()?.split('.').next()?.parse().ok()
 }
 
 /// Parses a time such as `Sun Nov 22 10:00:00 2026`.
@@ -165,7 +174,7 @@ mod tests {
         let good = "  pool: tank\n state: ONLINE\n  scan: scrub repaired 0B in 00:00:01 with 0 errors on Sun Nov 22 10:00:00 2026\nconfig:\n\n\tNAME  STATE\n\nerrors: No known data errors\n";
         let scrubbed = Some(Timestamp(1_795_341_600_000));
         let scanned = scrubbed;
-        let status = PoolStatus { errors: 0, scrubbed, scanned, busy: false, what: None };
+        let status = PoolStatus { scrubbed, scanned, ..PoolStatus::default() };
         assert_eq!(parse_status(good), status);
         let old = " pool: tb\n state: ONLINE\n scrub: scrub completed after 0h0m with 0 errors on Sun Nov 22 10:00:00 2026\nerrors: No known data errors\n";
         assert_eq!(parse_status(old).scrubbed, scrubbed);
@@ -195,6 +204,15 @@ mod tests {
             assert_eq!(parse_status(scan).busy, busy, "{scan}");
         }
         assert_eq!(parse_status("errors: List of errors unavailable: permission denied").errors, 1);
+    }
+
+    #[test]
+    fn only_a_resilver_has_a_progress() {
+        for (kind, expected) in [("resilver", Some(57)), ("scrub", None)] {
+            let text =
+                format!("  scan: {kind} in progress since now\n\t3G, 57.17% done, 00:03:21 to go");
+            assert_eq!(parse_status(&text).resilvered_percent, expected);
+        }
     }
 
     #[test]

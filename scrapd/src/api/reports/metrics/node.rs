@@ -2,7 +2,7 @@
 
 use scrap_host::os::clock;
 use scrap_schema::id::{GrainId, Name};
-use scrap_schema::node::{PoolFacts, PoolState};
+use scrap_schema::node::{DiskFacts, DiskHealth, PoolFacts, PoolMember, PoolState, Smart};
 use scrap_schema::unit::Bytes;
 
 use super::exposition::MetricType::{Counter, Gauge};
@@ -32,6 +32,7 @@ pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon, name: &str) {
     if let Some(pool) = daemon.agent.with(|state| state.facts.pool.clone()) {
         add_pool(metrics, name, &pool);
     }
+    add_disks(metrics, name, &daemon.agent.with(|state| state.disks.clone()));
     add_grains(metrics, name, &running_grains(daemon));
 }
 
@@ -113,6 +114,46 @@ fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
     let scrubbed = pool.scrubbed.map(|at| sample([("node", node)], unix_time(at)));
     let help = "When the last complete scrub ended";
     metrics.gauge("scrap_pool_last_scrub_timestamp_seconds", help, scrubbed);
+}
+
+fn add_disks(metrics: &mut Exposition, node: &str, disks: &[DiskFacts]) {
+    let mut add = |name, help, label, values: fn(&DiskFacts) -> Vec<(&str, u64)>| {
+        let samples = disks.iter().flat_map(|disk| {
+            let [model, serial] =
+                [&disk.model, &disk.serial].map(|it| it.as_deref().unwrap_or_default());
+            values(disk).into_iter().map(move |(kind, value)| {
+                let id = disk.id.as_str();
+                sample(
+                    [
+                        ("node", node),
+                        ("disk", id),
+                        ("model", model),
+                        ("serial", serial),
+                        (label, kind),
+                    ],
+                    value,
+                )
+            })
+        });
+        metrics.gauge(name, help, samples);
+    };
+    add("scrap_disk_health", "1 for the health of the disk", "state", |disk| {
+        let all = [
+            ("good", DiskHealth::Good),
+            ("failing", DiskHealth::Failing),
+            ("unknown", DiskHealth::Unknown),
+        ];
+        all.map(|(word, health)| (word, u64::from(health == disk.health))).into()
+    });
+    add(
+        "scrap_disk_errors",
+        "Errors that ZFS counts, and defects that SMART counts",
+        "kind",
+        |disk| {
+            let errors = disk.member.iter().flat_map(PoolMember::errors);
+            errors.chain(disk.smart.iter().flat_map(Smart::defects)).collect()
+        },
+    );
 }
 
 fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {

@@ -217,6 +217,7 @@ impl Fixture {
             wall: self.now.wall,
             usage: NodeUsage { cpu: MilliCpu(100), memory: Bytes(1 << 30), disk: Bytes(1 << 30) },
             pool: None,
+            disks: None,
             network: Vec::new(),
             runtime: None,
             limits: None,

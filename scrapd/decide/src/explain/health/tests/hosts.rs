@@ -11,6 +11,7 @@ fn host_problems_are_reported() {
         free: Bytes(100 - used),
         scrubbed: None,
         busy: false,
+        resilvered_percent: None,
         what: what.map(str::to_owned),
     };
     let missing = "the uplink `eth0` does not exist: no grain can be reached";

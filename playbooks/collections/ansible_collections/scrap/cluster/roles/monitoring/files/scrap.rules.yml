@@ -72,6 +72,13 @@ groups:
         annotations:
           summary: The storage of node {{ $labels.node }} has errors. Run `zpool status` there.
 
+      - alert: ScrapDiskFailing
+        expr: scrap_disk_health{state="failing"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Disk {{ $labels.serial }} of node {{ $labels.node }} is failing. Run `scrapctl status`.
+
       - alert: ScrapPoolAlmostFull
         expr: scrap_pool_free_bytes / scrap_pool_size_bytes < 0.15
         for: 15m
