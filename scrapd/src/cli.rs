@@ -9,6 +9,7 @@ pub(crate) mod demo;
 mod doctor;
 mod first_config;
 mod first_network;
+mod layout;
 mod lost_cluster;
 mod manual;
 mod questions;

@@ -102,10 +102,13 @@ pub struct MachineOptions {
     /// evaluation
     #[arg(long)]
     pub containers: bool,
-    /// Create a ZFS pool on this empty disk, such as /dev/sdb; repeat it for a mirror. The pool is that of --dataset, or
-    /// `tank`
+    /// Create a ZFS pool on this empty disk, such as /dev/sdb; repeat it for several disks. The pool is that of
+    /// --dataset, or `tank`
     #[arg(long, value_name = "DISK")]
     pub erase: Vec<PathBuf>,
+    /// Redundancy of a pool on several disks [default: mirror]
+    #[arg(long, value_name = "LAYOUT", requires = "erase")]
+    pub layout: Option<super::layout::Layout>,
 }
 
 impl MachineOptions {

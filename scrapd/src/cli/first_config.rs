@@ -56,7 +56,7 @@ pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result
     if is_missing && path == Path::new(DEFAULT_PATH) {
         return Ok(true);
     }
-    let MachineOptions { name, interface, dataset, containers, erase } = options;
+    let MachineOptions { name, interface, dataset, containers, erase, layout: _ } = options;
     let given = [
         name.as_ref().map(|_| "--name"),
         interface.as_ref().map(|_| "--interface"),
@@ -95,7 +95,7 @@ pub(super) async fn create(
             let what = "the other nodes do not use ZFS, and could not copy data to a pool";
             return Err(usage(what, "omit `--erase`"));
         }
-        (_, false) => Some(storage::create_pool(options.dataset.as_deref(), &options.erase).await?),
+        (_, false) => Some(storage::create_pool(options).await?),
         (_, true) if options.dataset.is_some() || invitation.is_some_and(|it| it.zfs) => {
             Some(storage::dataset(options.dataset.as_deref(), &storage::pools().await?)?)
         }

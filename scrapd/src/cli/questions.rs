@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal as _, Write};
 use std::path::Path;
 
+use clap::ValueEnum as _;
 use scrap_host::os::disks::{self, Disk};
 use scrap_host::os::lan::Lan;
 use scrap_host::os::sys::advice::ENABLE_ZFS;
@@ -14,6 +15,7 @@ use scrap_schema::api::InvitationView;
 use scrap_schema::node::NodeRole;
 
 use super::args::{FirstAddresses, Init, Join, MachineOptions, StepOptions};
+use super::layout::Layout;
 use super::setup::refusal;
 use super::stdout::print_line;
 use super::{first_config, first_network, storage};
@@ -70,10 +72,33 @@ struct Storage {
     allows_directories: bool,
 }
 
+#[derive(Clone)]
 enum Choice<'a> {
     Pool(&'a str),
-    Disk(&'a Disk),
+    Disks(Vec<Disk>),
     Directories,
+}
+
+/// Returns the item of a list that is numbered from one.
+fn numbered<T: Clone>(items: &[T], number: &str) -> Result<T, String> {
+    let item = number.parse::<usize>().ok().and_then(|it| items.get(it.checked_sub(1)?));
+    item.cloned().ok_or_else(|| "type one of the numbers, or end with Ctrl-C".to_owned())
+}
+
+/// Parses one number, or those of several disks.
+fn parse_choice<'a>(choices: &[Choice<'a>], text: &str) -> Result<Choice<'a>, String> {
+    let mut numbers = text.split([' ', ',']).filter(|it| !it.is_empty());
+    let first = numbered(choices, numbers.next().unwrap_or_default())?;
+    numbers.try_fold(first, |chosen, number| match (chosen, numbered(choices, number)?) {
+        (Choice::Disks(all), Choice::Disks(more)) if !more.iter().any(|it| all.contains(it)) => {
+            Ok(Choice::Disks([all, more].concat()))
+        }
+        _ => Err("only different empty disks can be combined".to_owned()),
+    })
+}
+
+fn describe_disks(disks: &[Disk]) -> String {
+    Vec::from_iter(disks.iter().map(Disk::description)).join(" and ")
 }
 
 impl Storage {
@@ -86,7 +111,7 @@ impl Storage {
         let pools = self.pools.iter().flatten().map(|pool| Choice::Pool(pool));
         let disks = self.disks.iter().filter(|it| self.pools.is_some() && it.obstacle().is_none());
         let directories = self.allows_directories.then_some(Choice::Directories);
-        pools.chain(disks.map(Choice::Disk)).chain(directories).collect()
+        pools.chain(disks.map(|it| Choice::Disks(vec![it.clone()]))).chain(directories).collect()
     }
 }
 
@@ -170,26 +195,38 @@ impl Dialog {
         }
         // Only a single pool is a safe default.
         let default = storage.pools.as_ref().is_some_and(|all| all.len() == 1).then_some("1");
-        let choice = self.ask("Number", default, |text| {
-            let at = text.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
-            at.and_then(|at| choices.get(at))
-                .ok_or_else(|| "type one of the numbers, or end with Ctrl-C".to_owned())
-        })?;
-        match choice {
+        match self.ask("Number", default, |text| parse_choice(&choices, text))? {
             Choice::Pool(pool) => options.dataset = Some(format!("{pool}/scrap")),
             Choice::Directories => options.containers = true,
-            Choice::Disk(disk) => {
+            Choice::Disks(disks) => {
+                let layout = self.ask_layout(&disks)?;
                 let question =
-                    format!("This erases {}. Type `erase` to continue", disk.description());
+                    format!("This erases {}. Type `erase` to continue", describe_disks(&disks));
                 if !self.ask(&question, None, |text| Ok(text == "erase"))? {
                     return self.ask_storage(storage, options);
                 }
                 let pools = storage.pools.as_deref().unwrap_or_default();
                 options.dataset = Some(storage::dataset_in_new_pool(pools));
-                options.erase = vec![disk.path.clone()];
+                options.erase = disks.into_iter().map(|disk| disk.path).collect();
+                options.layout = layout;
             }
         }
         Ok(())
+    }
+
+    fn ask_layout(&mut self, disks: &[Disk]) -> anyhow::Result<Option<Layout>> {
+        let mut layouts = Layout::value_variants().to_vec();
+        layouts.retain(|it| it.disks_min() <= disks.len());
+        if layouts.len() < 2 {
+            return Ok(layouts
+                .pop()
+                .inspect(|it| self.say(&format!("The pool is a {}.", it.describe(disks)))));
+        }
+        self.say("How should the pool use the disks? A mirror is the fastest for databases.");
+        for (at, layout) in layouts.iter().enumerate() {
+            self.say(&format!("  {}) {}", at + 1, layout.describe(disks)));
+        }
+        self.ask("Number", None, |text| numbered(&layouts, text)).map(Some)
     }
 
     fn list(&mut self, storage: &Storage, choices: &[Choice<'_>]) {
@@ -197,7 +234,7 @@ impl Dialog {
         for (at, choice) in choices.iter().enumerate() {
             let text = match choice {
                 Choice::Pool(pool) => format!("in the ZFS pool `{pool}`, beside its other data"),
-                Choice::Disk(disk) => format!("in a new ZFS pool on the disk {}", disk.description()),
+                Choice::Disks(disks) => format!("in a new ZFS pool on the disk {}", describe_disks(disks)),
                 Choice::Directories => "in ordinary directories: only for trying SCRAP, because a copied database can be damaged".to_owned(),
             };
             self.say(&format!("  {}) {text}", at + 1));
@@ -209,6 +246,9 @@ impl Dialog {
             if let Some(obstacle) = disk.obstacle() {
                 self.say(&format!("     not offered: {} {obstacle}", disk.description()));
             }
+        }
+        if choices.iter().filter(|it| matches!(it, Choice::Disks(_))).count() > 1 {
+            self.say("For a pool that survives a failed disk, type the numbers of several disks of one size.");
         }
     }
 
@@ -273,6 +313,23 @@ mod tests {
             found.extend(options.containers.then(|| "directories".to_owned()));
             found.extend(asked.err().map(|_| "no answer".to_owned()));
             assert_eq!(found.join(" "), expected, "{answers:?}");
+        }
+    }
+
+    #[test]
+    fn several_disks_get_a_layout_that_fits_their_number() {
+        let disk = |path| json!({"path": path, "size": 1 << 30, "type": "disk", "ro": false});
+        let disks = serde_json::from_value(json!(["a", "b", "c", "d"].map(disk))).unwrap();
+        let storage = Storage { pools: Some(Vec::new()), disks, allows_directories: true };
+        for (answers, count, layout) in [
+            ("1 1\n1 5\n1, 2\nerase\n", 2, Some(Layout::Mirror)),
+            ("1 2 3\n3\n2\nerase\n", 3, Some(Layout::Raidz1)),
+            ("1 2 3 4\n3\nerase\n", 4, Some(Layout::Raidz2)),
+            ("1 2 3\n2\nno\n4\nerase\n", 1, None),
+        ] {
+            let mut options = MachineOptions::default();
+            dialog(answers).ask_storage(&storage, &mut options).unwrap();
+            assert_eq!((options.erase.len(), options.layout), (count, layout), "{answers:?}");
         }
     }
 

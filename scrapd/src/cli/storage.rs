@@ -1,12 +1,12 @@
 //! Finds or creates the ZFS pool of a machine that becomes a node.
 
-use std::path::PathBuf;
-
 use scrap_host::os::disks::{self, Disk};
 use scrap_host::os::sys::advice::ENABLE_ZFS;
 use scrap_host::os::sys::paths::DISKS;
 use scrap_host::storage::zfs;
 
+use super::args::MachineOptions;
+use super::layout::Layout;
 use super::setup::{refusal, usage};
 use super::stdout::print_line;
 use crate::logging::chain;
@@ -57,8 +57,15 @@ pub(super) fn dataset_in_new_pool(pools: &[String]) -> String {
 }
 
 /// Creates the pool of a dataset on empty disks, and returns the dataset.
-pub(super) async fn create_pool(chosen: Option<&str>, paths: &[PathBuf]) -> anyhow::Result<String> {
-    let dataset = chosen.unwrap_or("tank/scrap");
+pub(super) async fn create_pool(options: &MachineOptions) -> anyhow::Result<String> {
+    let paths = &options.erase;
+    let layout = options.layout.or((paths.len() > 1).then_some(Layout::Mirror));
+    if let Some(layout) = layout.filter(|it| paths.len() < it.disks_min()) {
+        let what =
+            format!("the layout `{}` needs {} disks or more", layout.word(), layout.disks_min());
+        return Err(usage(what, "repeat `--erase` for each disk, or omit `--layout`"));
+    }
+    let dataset = options.dataset.as_deref().unwrap_or("tank/scrap");
     let pool = dataset.split('/').next().unwrap_or(dataset);
     if let Some(why) = zfs::bad_root(dataset) {
         let what = format!("`{dataset}` is not a valid dataset: {why}");
@@ -78,7 +85,7 @@ pub(super) async fn create_pool(chosen: Option<&str>, paths: &[PathBuf]) -> anyh
     for path in paths {
         empty.push(empty_disk(path).await?);
     }
-    disks::create_pool(pool, &empty).await.map_err(|error| {
+    disks::create_pool(pool, layout.map(Layout::word), &empty).await.map_err(|error| {
         refusal(
             format!("cannot create pool `{pool}`: {error}"),
             "choose another disk, or create the pool yourself and use `--dataset`",
@@ -86,6 +93,7 @@ pub(super) async fn create_pool(chosen: Option<&str>, paths: &[PathBuf]) -> anyh
     })?;
     let names: Vec<String> = empty.iter().map(Disk::description).collect();
     print_line(format!("pool `{pool}` created on {}", names.join(" and ")));
+    layout.inspect(|it| print_line(it.describe(&empty)));
     Ok(dataset.to_owned())
 }
 

@@ -28,7 +28,8 @@ const SIZE_MIN: u64 = 256 << 20;
 pub struct Disk {
     /// Its device, such as `/dev/sdb`.
     pub path: PathBuf,
-    size: u64,
+    /// Its size in bytes.
+    pub size: u64,
     r#type: String,
     ro: bool,
     model: Option<String>,
@@ -174,16 +175,16 @@ async fn lsblk<T: DeserializeOwned>(arguments: &[&str]) -> io::Result<Vec<T>> {
     Ok(serde_json::from_str::<Listing<T>>(&text)?.blockdevices)
 }
 
-/// Creates a pool on one disk, or a mirror of several.
+/// Creates a pool on one disk, or on a `group` of several, such as `mirror`.
 ///
 /// # Errors
 /// If ZFS refuses a disk, or fails.
-pub async fn create_pool(pool: &str, disks: &[Disk]) -> io::Result<()> {
+pub async fn create_pool(pool: &str, group: Option<&str>, disks: &[Disk]) -> io::Result<()> {
     let paths: Vec<String> =
         disks.iter().map(|disk| disk.stable_path().to_string_lossy().into_owned()).collect();
     // Many disks report sectors of 512 bytes although theirs have 4 KiB. The value cannot be changed later.
     let mut words = vec!["create", "-o", "ashift=12", pool];
-    words.extend((disks.len() > 1).then_some("mirror"));
+    words.extend(group);
     words.extend(paths.iter().map(String::as_str));
     output("zpool", &words).await.map(drop)
 }
