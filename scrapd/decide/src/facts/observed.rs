@@ -13,9 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::command::Command;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
-use scrap_schema::node::{
-    CopyReport, DataReport, DiskFacts, GrainReport, NodeUsage, PoolFacts, Renewal,
-};
+use scrap_schema::node::{CopyReport, DataReport, GrainReport, Renewal};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::unit::{Bytes, Span};
@@ -26,6 +24,7 @@ use crate::state::cluster::{Cluster, Grain, Node, Orphan, OrphanKey, Stage};
 mod contact;
 mod fencing;
 mod growth;
+mod node_report;
 mod not_ready;
 pub(crate) mod sizes;
 mod timers;
@@ -33,6 +32,7 @@ mod timers;
 pub use contact::LeaderContact;
 pub use fencing::FencingAttempt;
 pub use growth::Growth;
+pub use node_report::NodeReport;
 pub use not_ready::NotReadyReport;
 pub use timers::{SizePart, TimerKey};
 
@@ -77,45 +77,6 @@ pub struct Observed {
 
 /// After a node has renewed its lease for this long under one leader, its reports are current and not delayed ones.
 const REPORTS_CURRENT_AFTER: Span = Span::from_secs(10);
-
-/// The newest report of a node.
-#[derive(Debug, Clone, PartialEq)]
-pub struct NodeReport {
-    /// The start of its daemon that sent the report.
-    pub boot: BootId,
-    /// When this leader received its last renewal, by the boot clock of the leader.
-    pub last: BootTime,
-    /// When the node sent that renewal, by the node's boot clock.
-    pub sent: BootTime,
-    /// When the node sent that renewal, by the node's wall clock.
-    pub wall: Timestamp,
-    /// When this leader received it, by the leader's wall clock.
-    pub received: Timestamp,
-    /// Resources that the node uses.
-    pub usage: NodeUsage,
-    /// State of its storage.
-    pub pool: Option<PoolFacts>,
-    /// Its disks.
-    pub disks: Vec<DiskFacts>,
-    /// Problems with the network of its grains.
-    pub network: Vec<String>,
-    /// Why it cannot start grains. `None`: its runtime can.
-    pub runtime: Option<String>,
-    /// Why it cannot start applications.
-    pub apps: Option<String>,
-    /// Why it cannot run grains with synchronous replication.
-    pub sync: Option<String>,
-    /// Why it cannot limit the resources of programs. `None`: it can, or its version limits containers only.
-    pub limits: Option<String>,
-    /// When the previous run of its daemon ended, if it ended cleanly.
-    pub previous_run_end: Option<Timestamp>,
-    /// The orphans that it has; `None`: it does not report them.
-    pub orphans: Option<BTreeSet<(GrainId, Epoch)>>,
-    /// Whether `grains` is complete.
-    pub full: bool,
-    /// Its reports about grains.
-    pub grains: BTreeMap<GrainId, GrainReport>,
-}
 
 /// Returns the registration that a command suspects.
 fn suspected_registration(command: &Command) -> Option<(NodeId, BootId)> {
@@ -473,30 +434,6 @@ impl Observed {
         let lately = self.lag_by_owner(grain, node, now).is_some_and(|lag| lag <= MEASURED_LATELY);
         let known = copy.pending.0 > 0 || lately || grain.started.is_none();
         known.then_some(copy.pending)
-    }
-}
-
-impl NodeReport {
-    fn new(renewal: &Renewal, now: Now) -> Self {
-        Self {
-            boot: renewal.boot,
-            last: now.boot,
-            sent: renewal.sent,
-            wall: renewal.wall,
-            received: now.wall,
-            usage: renewal.usage,
-            pool: renewal.pool.clone(),
-            disks: Vec::new(),
-            network: renewal.network.clone(),
-            runtime: renewal.runtime.clone(),
-            apps: renewal.apps.clone(),
-            sync: renewal.sync.clone(),
-            limits: renewal.limits.clone(),
-            previous_run_end: renewal.previous_run_end,
-            orphans: renewal.orphans.clone(),
-            full: false,
-            grains: BTreeMap::new(),
-        }
     }
 }
 

@@ -1,0 +1,70 @@
+//! What the leader keeps of the renewals of one node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use scrap_schema::id::{BootId, Epoch, GrainId};
+use scrap_schema::node::{DiskFacts, GrainReport, NodeUsage, PoolFacts, Renewal};
+use scrap_schema::time::{BootTime, Now, Timestamp};
+
+/// The newest report of a node.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NodeReport {
+    /// The start of its daemon that sent the report.
+    pub boot: BootId,
+    /// When this leader received its last renewal, by the boot clock of the leader.
+    pub last: BootTime,
+    /// When the node sent that renewal, by the node's boot clock.
+    pub sent: BootTime,
+    /// When the node sent that renewal, by the node's wall clock.
+    pub wall: Timestamp,
+    /// When this leader received it, by the leader's wall clock.
+    pub received: Timestamp,
+    /// Resources that the node uses.
+    pub usage: NodeUsage,
+    /// State of its storage.
+    pub pool: Option<PoolFacts>,
+    /// Its disks.
+    pub disks: Vec<DiskFacts>,
+    /// Problems with the network of its grains.
+    pub network: Vec<String>,
+    /// Why it cannot start grains. `None`: its runtime can.
+    pub runtime: Option<String>,
+    /// Why it cannot start applications.
+    pub apps: Option<String>,
+    /// Why it cannot run grains with synchronous replication.
+    pub sync: Option<String>,
+    /// Why it cannot limit the resources of programs. `None`: it can, or its version limits containers only.
+    pub limits: Option<String>,
+    /// When the previous run of its daemon ended, if it ended cleanly.
+    pub previous_run_end: Option<Timestamp>,
+    /// The orphans that it has; `None`: it does not report them.
+    pub orphans: Option<BTreeSet<(GrainId, Epoch)>>,
+    /// Whether `grains` is complete.
+    pub full: bool,
+    /// Its reports about grains.
+    pub grains: BTreeMap<GrainId, GrainReport>,
+}
+
+impl NodeReport {
+    pub(super) fn new(renewal: &Renewal, now: Now) -> Self {
+        Self {
+            boot: renewal.boot,
+            last: now.boot,
+            sent: renewal.sent,
+            wall: renewal.wall,
+            received: now.wall,
+            usage: renewal.usage,
+            pool: renewal.pool.clone(),
+            disks: Vec::new(),
+            network: renewal.network.clone(),
+            runtime: renewal.runtime.clone(),
+            apps: renewal.apps.clone(),
+            sync: renewal.sync.clone(),
+            limits: renewal.limits.clone(),
+            previous_run_end: renewal.previous_run_end,
+            orphans: renewal.orphans.clone(),
+            full: false,
+            grains: BTreeMap::new(),
+        }
+    }
+}
