@@ -16,7 +16,7 @@ use scrap_schema::problem::{Code, FieldError, Problem};
 use scrap_schema::strict::InvalidBody;
 use tokio::task::JoinError;
 
-use self::hints::{busy_hint, in_use_hint};
+use self::hints::{busy_hint, in_use_hint, list_hint};
 use self::wrong_state::wrong_state;
 use crate::consensus::ProposeError;
 
@@ -235,29 +235,6 @@ impl ApiError {
     /// Creates a failure for an internal error. `request_log` logs it with the request id.
     pub(crate) fn internal(detail: impl Into<String>) -> Self {
         Self::new(Code::Internal, detail)
-    }
-}
-
-/// Returns the command that lists objects of this kind.
-fn list_hint(kind: &str) -> &'static str {
-    match kind {
-        "grain" => "`scrapctl ls` lists grains, `scrapctl ls --trashed` those in the trash",
-        "volume" => "`scrapctl volume ls` lists volumes",
-        "notifier" => "`scrapctl notify ls` lists notifiers",
-        "node" => "`scrapctl node ls` lists nodes",
-        "policy" => "`scrapctl policy ls` lists policies",
-        "network" => "`scrapctl network ls` lists networks",
-        "template" => "`scrapctl template ls` lists templates",
-        "token" => "`scrapctl token ls` lists tokens",
-        "secret" => "`scrapctl secret ls` lists secrets, `scrapctl secret set NAME` creates one",
-        "operation" => {
-            "`scrapctl op ls` lists operations; old ones are removed after they have ended"
-        }
-        "orphan" => "`scrapctl orphan ls` lists orphans",
-        "snapshot" => "`scrapctl snapshots GRAIN` lists the snapshots of a grain",
-        "target" => "`scrapctl target ls` lists backup targets",
-        "backup" => "`scrapctl backup ls` lists backups",
-        _ => "`scrapctl status` shows the state of the cluster",
     }
 }
 

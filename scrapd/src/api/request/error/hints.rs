@@ -1,6 +1,29 @@
-//! Hints for objects that an operation or another object is using.
+//! Hints for objects that are missing, or that an operation or another object is using.
 
 use scrap_decide::state::refusal::{HOST, ORPHANS, UNCOPIED_DATA};
+
+/// Returns the command that lists objects of this kind.
+pub(super) fn list_hint(kind: &str) -> &'static str {
+    match kind {
+        "grain" => "`scrapctl ls` lists grains, `scrapctl ls --trashed` those in the trash",
+        "volume" => "`scrapctl volume ls` lists volumes",
+        "notifier" => "`scrapctl notify ls` lists notifiers",
+        "node" => "`scrapctl node ls` lists nodes",
+        "policy" => "`scrapctl policy ls` lists policies",
+        "network" => "`scrapctl network ls` lists networks",
+        "template" => "`scrapctl template ls` lists templates",
+        "token" => "`scrapctl token ls` lists tokens",
+        "secret" => "`scrapctl secret ls` lists secrets, `scrapctl secret set NAME` creates one",
+        "operation" => {
+            "`scrapctl op ls` lists operations; old ones are removed after they have ended"
+        }
+        "orphan" => "`scrapctl orphan ls` lists orphans",
+        "snapshot" => "`scrapctl snapshots GRAIN` lists the snapshots of a grain",
+        "target" => "`scrapctl target ls` lists backup targets",
+        "backup" => "`scrapctl backup ls` lists backups",
+        _ => "`scrapctl status` shows the state of the cluster",
+    }
+}
 
 /// Returns a hint for an object that is still in use.
 pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
