@@ -16,6 +16,8 @@ eventually() {
 # prints PATTERN COMMAND...: succeeds if the output of a command matches.
 prints() {
   local output
+  # Without this trap, a command that fails would end the script without its output.
+  trap 'printf "this command has failed: %s\n%s\n" "$BASH_COMMAND" "${output:-}"' ERR
   output=$("${@:2}" 2>&1)
   grep -q -- "$1" <<<"$output" || { printf '%s should have printed "%s". Its output:\n%s\n' "${*:2}" "$1" "$output"; return 1; }
 }
