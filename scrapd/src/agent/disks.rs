@@ -91,7 +91,7 @@ impl Watch {
                 Some(device) => {
                     self.queries.entry(found.id.clone()).or_default().poll(device).await
                 }
-                None => Some(Err("the pool uses no disk that `lsblk` lists for it".to_owned())),
+                None => Some(Err("ZFS does not use it, or `lsblk` does not list it".to_owned())),
             };
             disks.push(assess(found, &earlier, result, clock::wall()));
         }

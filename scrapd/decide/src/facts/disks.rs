@@ -39,9 +39,8 @@ pub fn assess(
         disk.serial = smart.serial.clone().or(disk.serial);
         disk.problems.extend(smart.warnings.iter().map(|it| format!("SMART reports {it}")));
         if smart.pending > Some(0) || smart.grown.is_some_and(|at| now.since(at) < NEW_FOR) {
-            disk.problems.extend(
-                describe_defects(smart).map(|it| format!("SMART reports new defects ({it})")),
-            );
+            disk.problems
+                .extend(describe_defects(smart).map(|it| format!("SMART reports defects ({it})")));
         }
     }
     disk.health = match (disk.problems.is_empty(), &disk.smart_error) {

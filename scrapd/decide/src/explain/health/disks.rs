@@ -69,7 +69,7 @@ fn hint(input: &ViewInput<'_>, node: &Node, disk: &DiskFacts) -> String {
             format!("run `{command} {empty}` on {name}, which overwrites this empty disk")
         }
         None => format!(
-            "connect an empty disk that is at least as large, and run `{command} DISK` on {name}; `scrapctl status` then has its path"
+            "connect an empty disk that is at least as large to {name}; `scrapctl status` then shows the path for `{command} DISK`"
         ),
     };
     let dismiss = match (member.state.as_str(), member.errors().iter().any(|it| it.1 > 0)) {
