@@ -133,7 +133,7 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 test-all: tools ## As root: run all tests, before a release: several hours on two cores
 	@seed=$(SEED); [ "$$seed" != new ] || seed=$$(date +%s); echo "property tests use PROPTEST_RNG_SEED=$$seed"; \
 		PROPTEST_RNG_SEED=$$seed NEXTEST_PROFILE=all $(SUBMAKE) -k test upgrade sim check-freebsd \
-		$${SCRAP_FREEBSD_IMAGE:+platform-freebsd} test-packages test-roles
+		$${SCRAP_FREEBSD_IMAGE:+platform-freebsd} test-packages test-roles test-protected
 
 test-real: ## As root: install the package in virtual machines with OpenZFS, and use and upgrade it as a household does
 	@$(SUBMAKE) packages ARCHES=amd64
@@ -162,6 +162,9 @@ test-roles: build packages ## As root: set up nodes and services in labs with th
 test-samba: build ## As root: run the example for Samba in a lab, through a move, a power cut and a restore
 	@./.ci/tools platform
 	@tests/lab/samba $(BIN_DIR)
+
+test-protected: build ## As root: damage protected backup targets with a node's login, and recover from them
+	@tests/lab/protected-targets $(BIN_DIR)
 
 test-guides: build ## As root: run the commands of the guides in labs, or those of some pages: `PAGES=apps.md`
 	@./.ci/tools platform
