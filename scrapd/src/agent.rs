@@ -19,7 +19,7 @@ mod battery;
 mod child_datasets;
 mod clean_shutdown;
 mod copy_preparation;
-mod disks;
+pub(crate) mod disks;
 pub mod execute;
 mod first_answer;
 mod gates;

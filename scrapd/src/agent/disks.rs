@@ -30,7 +30,7 @@ use crate::local::{LocalNode, host_alerts};
 use crate::logging::{BoxError, chain};
 
 /// Name of the file in the data folder.
-const FILE: &str = "disks.json";
+pub(crate) const FILE: &str = "disks.json";
 const PAUSE: Duration = Duration::from_secs(60);
 /// The pause while a query runs, or an operator may be working on a failing disk.
 const SHORT_PAUSE: Duration = Duration::from_secs(10);

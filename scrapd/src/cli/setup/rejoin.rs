@@ -6,7 +6,7 @@ use scrap_host::backup::BackupDirs;
 use scrap_schema::id::NodeId;
 
 use super::refusal::refusal;
-use crate::agent::{outages, usage};
+use crate::agent::{disks, outages, usage};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::local::{app_files, restarts};
@@ -50,7 +50,8 @@ pub(super) fn must_keep(name: &str) -> bool {
 }
 
 fn is_known(name: &str) -> bool {
-    is_identity_file(name) || must_keep(name) || name.contains(".tmp") || name == BackupDirs::CACHE
+    let is_of_machine = name.starts_with(disks::FILE) || name == BackupDirs::CACHE;
+    is_identity_file(name) || must_keep(name) || is_of_machine || name.contains(".tmp")
 }
 
 /// Moves the identity and databases of the earlier node to the folder `former-N`, where N is the new node id. Moves the
@@ -169,7 +170,9 @@ mod tests {
             dir.path().display()
         );
         let config = Config::parse(&text).unwrap();
-        std::fs::write(dir.path().join("node.json"), "").unwrap();
+        for file in ["node.json", "disks.json"] {
+            std::fs::write(dir.path().join(file), "").unwrap();
+        }
         for folder in ["run", "lost+found", "pool"] {
             std::fs::create_dir(dir.path().join(folder)).unwrap();
         }
