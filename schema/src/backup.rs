@@ -215,6 +215,9 @@ pub struct Verification {
     /// Why verifications cannot run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<BackupFailure>,
+    /// Whether the server has deleted a test snapshot, although the target has `appendOnly`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub erasable: bool,
 }
 
 /// The cluster from whose backups a cluster was recovered.

@@ -82,6 +82,7 @@ features! {
         SyncVolumes: "`replicate.mode: sync` for volumes",
         GroupBackups: "backups of a grain and its volumes from one moment",
         ChildVolumes: "copies and backups of the children of an adopted dataset",
+        ProtectedTargets: "`protected` and `password` of targets, and the test of append-only servers",
     }
 }
 

@@ -18,6 +18,7 @@ use crate::unit::{Bytes, MilliCpu, Span};
 
 mod child_datasets;
 mod disks;
+mod encryption;
 mod migration_facts;
 mod offer;
 mod pool;
@@ -28,6 +29,7 @@ mod sync;
 
 pub use child_datasets::ChildDatasets;
 pub use disks::{DiskFacts, DiskHealth, MemberRole, PoolMember, Smart};
+pub use encryption::{NodeEncryption, PlainData, PlainKind};
 pub use migration_facts::MigrationFacts;
 pub use offer::{DeviceKind, NodeDevice, NodeOffer};
 pub use pool::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState};
@@ -235,6 +237,9 @@ pub struct Renewal {
     /// The disks. `None`: they have not changed, or the version of the node does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disks: Option<Vec<DiskFacts>>,
+    /// `None`: the node has no disk key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<NodeEncryption>,
     /// Problems of the grain network that the node could not repair.
     #[serde(default)]
     pub network: Vec<String>,

@@ -20,6 +20,7 @@ mod child_datasets;
 mod clean_shutdown;
 mod copy_preparation;
 pub(crate) mod disks;
+mod encryption;
 pub mod execute;
 mod first_answer;
 mod gates;
@@ -185,6 +186,7 @@ fn start_loops(
     tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
     tasks.spawn(disks::watch(local.clone(), shutdown.clone()));
+    tasks.spawn(encryption::watch(local.clone(), shutdown.clone()));
     tasks.spawn(memory_pressure::watch(local.clone(), shutdown.clone()));
     tasks.spawn(scrub::scrub_regularly(local.clone(), scrub_every, shutdown.clone()));
     tasks.spawn(battery::report_battery(local.clone(), shutdown.clone()));

@@ -69,6 +69,15 @@ pub(crate) fn not_ready(consensus: &Consensus, why: &str) -> Router {
     })
 }
 
+/// Returns the API of a locked node, for its Unix socket. It rejects every request with the present reason.
+pub(crate) fn locked(why: tokio::sync::watch::Receiver<String>) -> Router {
+    let hint = "it retries its sources of the key. Otherwise run `scrapd unlock` on it, or use another node";
+    Router::new().fallback(async move || {
+        error::ApiError::new(scrap_schema::problem::Code::Unavailable, why.borrow().clone())
+            .hint(hint)
+    })
+}
+
 /// Returns the router of the whole API.
 pub fn routes(daemon: Arc<Daemon>) -> Router {
     let api = Api { daemon, forecasts: Arc::default(), links: Arc::default() };

@@ -17,6 +17,7 @@ mod service;
 pub mod setup;
 pub(crate) mod stdout;
 mod storage;
+mod unlock;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -34,9 +35,9 @@ use crate::data_dir::{DataDir, DataDirError};
 use crate::logging;
 use crate::startup::identity::{IdentityError, NodeIdentity};
 use crate::startup::run;
-use crate::trust::{Files, TrustError};
-use args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Init, Join, Recover};
-use setup::CommandRefusal;
+use crate::trust::TrustError;
+use args::{CheckConfig, Cli, ConfigPath, DaemonCommand, Encrypt, Init, Join, Recover};
+use setup::{CommandRefusal, NewDiskKey};
 
 use stdout::print_line;
 
@@ -57,6 +58,8 @@ pub fn main(cli: Cli) -> ExitCode {
         DaemonCommand::Init(args) => block_on(init(args)),
         DaemonCommand::Join(args) => block_on(join(args)),
         DaemonCommand::Recover(args) => block_on(recover(args)),
+        DaemonCommand::Encrypt(args) => block_on(encrypt(args)),
+        DaemonCommand::Unlock(path) => block_on(async { unlock::run(&load(&path)?).await }),
         DaemonCommand::Run(args) => {
             scrap_host::os::allocator::limit_arenas();
             scrap_host::os::priority::keep_code_in_memory();
@@ -165,6 +168,7 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
         questions::for_init(&mut args).await?;
     }
     let addresses = first_network::choose(&args, needs_config).await?;
+    let disk_key = NewDiskKey::for_sources(&args.steps.encrypt).await?;
     let created = match needs_config {
         true => Some(first_config::create(&args.machine, None).await?),
         false => None,
@@ -173,7 +177,8 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
     if let Some(preset) = args.timing_preset {
         config.timing = preset.timing();
     }
-    setup::init(&config, args.cluster.clone(), addresses).await?;
+    let encryption = setup::check_storage(&config, disk_key.as_ref()).await?;
+    let recovery_key = setup::init(&config, args.cluster.clone(), addresses, disk_key).await?;
     if let Some(created) = created {
         print_line(created.keep());
     }
@@ -190,7 +195,8 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
     let numbers = config.timing.preset().map_or("custom", Preset::word);
     let fenced = config.timing.fenced_after();
     print_line(format!("lease timeouts: {numbers}; an unresponsive node is fenced after {fenced}"));
-    if let Some(key) = Files::of(&config.data_dir).recovery_key(None)? {
+    encryption.into_iter().for_each(print_line);
+    if let Some(key) = recovery_key {
         print_line(format!("recovery key: {}", key.reveal()));
         print_line(
             "keep it outside of the cluster: without it, no backup can be restored after all nodes are lost",
@@ -213,19 +219,26 @@ async fn join(mut args: Join) -> anyhow::Result<()> {
     let limit = Duration::from_millis(args.timeout.ms());
     let needs_config = first_config::is_needed(&args.config.config, &args.machine)?;
     let invitation = invitation(&args.invitation)?;
-    let created = match needs_config {
-        true => {
-            let invited = setup::read_invitation(&invitation, limit).await?;
-            questions::for_join(&mut args, &invited).await?;
-            Some(first_config::create(&args.machine, Some(&invited)).await?)
-        }
+    let invited = match needs_config {
+        true => Some(setup::read_invitation(&invitation, limit).await?),
         false => None,
     };
-    let config = load(&args.config)?;
-    setup::join(&config, &invitation, limit, args.again).await?;
-    if let Some(created) = created {
-        print_line(created.keep());
+    if let Some(invited) = &invited {
+        questions::for_join(&mut args, invited).await?;
     }
+    let disk_key = NewDiskKey::for_sources(&args.steps.encrypt).await?;
+    let created = match &invited {
+        Some(invited) => Some(first_config::create(&args.machine, Some(invited)).await?),
+        None => None,
+    };
+    let config = load(&args.config)?;
+    let encryption = setup::check_storage(&config, disk_key.as_ref()).await?;
+    setup::join(&config, &invitation, limit, args.again, disk_key).await?;
+    created
+        .map(first_config::CreatedConfig::keep)
+        .into_iter()
+        .chain(encryption)
+        .for_each(print_line);
     if args.steps.start {
         print_line(format!("node `{}` joined the cluster", config.name));
         return service::start().await;
@@ -250,6 +263,14 @@ fn invitation(text: &str) -> anyhow::Result<ConnectionString> {
             "run `scrapctl node add NAME` on a node of the cluster: it prints the whole command";
         setup::usage(what, hint)
     })
+}
+
+async fn encrypt(args: Encrypt) -> anyhow::Result<()> {
+    let config = load(&args.config)?;
+    match args.new_key {
+        true => setup::replace_key(&config, &args.sources).await,
+        false => setup::encrypt(&config, &args.sources).await,
+    }
 }
 
 async fn recover(args: Recover) -> anyhow::Result<()> {

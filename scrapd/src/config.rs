@@ -87,9 +87,15 @@ impl Config {
         self.run_dir.join("scrapd.sock")
     }
 
+    /// Returns the ZFS dataset that contains the grains and copies. A witness has none.
+    #[must_use]
+    pub fn root_dataset(&self) -> Option<&str> {
+        self.host.zfs.as_ref().filter(|_| self.role != NodeRole::Witness).map(|zfs| &*zfs.dataset)
+    }
+
     /// Returns what these settings require of the machine.
     #[must_use]
-    pub fn host_needs(&self) -> HostNeeds {
+    pub fn host_needs(&self, is_encrypted: bool) -> HostNeeds {
         let runs_grains = self.role == NodeRole::Data;
         HostNeeds {
             has_data: self.role != NodeRole::Witness,
@@ -97,6 +103,7 @@ impl Config {
             has_lxc: runs_grains && self.host.runtime == RuntimeBackend::Lxc,
             dataset: self.host.zfs.as_ref().map(|zfs| zfs.dataset.clone()),
             watchdog: self.host.watchdog.clone(),
+            is_encrypted,
         }
     }
 

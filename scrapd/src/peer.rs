@@ -15,6 +15,7 @@ pub mod client;
 mod link;
 pub mod messages;
 pub mod pacer;
+mod recovery_slot;
 pub(crate) mod relocation;
 pub mod secrets;
 pub mod traffic;

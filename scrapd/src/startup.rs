@@ -9,6 +9,7 @@ pub(crate) mod last_run;
 mod open_files;
 mod shutdown;
 mod systemd_notify;
+pub(crate) mod unlock;
 
 use std::num::NonZeroUsize;
 use std::os::unix::fs::PermissionsExt as _;
@@ -54,6 +55,7 @@ pub async fn run(
     identity: NodeIdentity,
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
+    protect_lease_clock();
     let modest = priority::PriorityThreads::start().context("a thread cannot be started")?;
     let shared = modest.clone();
     let core = priority_thread("core", move || raise_priority(&shared))?;
@@ -135,11 +137,12 @@ async fn run_node(
 ) -> anyhow::Result<()> {
     open_files::raise_limit(config.limits);
     remove_shutdown_mark(&config)?;
-    protect_lease_clock();
     let listeners = bind_listeners(&config, [front, accept, core]).await?;
     let guards = agent::bind_guard_socket(&config).await;
     let progress = StartProgress::default();
-    let assembled = assemble(&config, &identity, &listeners, &progress, shutdown.clone());
+    let unlocked = unlock::wait_for_key(&config, &listeners, &progress, &shutdown);
+    let Some(files) = unlocked.await? else { return Ok(()) };
+    let assembled = assemble(&config, &identity, files, &listeners, &progress, shutdown.clone());
     let Some((daemon, facts)) = assembled.await? else { return Ok(()) };
     let (consensus, local) = (daemon.consensus.clone(), daemon.local_node());
 
@@ -239,6 +242,7 @@ fn protect_lease_clock() {
 async fn assemble(
     config: &Config,
     identity: &NodeIdentity,
+    files: Files,
     listeners: &Listeners,
     progress: &StartProgress,
     shutdown: CancellationToken,
@@ -246,12 +250,11 @@ async fn assemble(
     let core = &listeners.core;
     let mut facts = facts::measure(config)?;
     let last_run = LastRun::read_and_remove(&config.data_dir, identity.generation)?;
-    let files = Files::of(&config.data_dir);
     let settings = RaftSettings::of(config, identity.node, identity.cluster_id, files.open()?);
     let settings = settings.of_generation(identity.generation);
     let consensus = core.spawn(Consensus::open(settings)).await??;
     // This begins before the storage is open, because opening it can take any time.
-    core.spawn(systemd_notify::report_state(progress.clone(), shutdown.clone()));
+    progress.begin_reports(core, &shutdown);
     let (listen, peers) = (config.listen.peer, config.peers.values().copied().collect());
     core.spawn(consensus.clone().search_for_nodes(listen, peers, shutdown.clone()));
     let certificates = CertificateManager {
@@ -285,6 +288,7 @@ async fn assemble(
         name: identity.name.clone(),
         cluster_id: identity.cluster_id,
         peers: certificates.peers.clone(),
+        host_needs: config.host_needs(certificates.files.disk_key().is_some()),
         certificates,
         consensus,
         leader: leader::LeaderState::default(),
@@ -298,7 +302,6 @@ async fn assemble(
         catalogue: config.catalogue.clone(),
         dashboard_name: config.dashboard.as_ref().map(|it| it.name.clone()),
         log_dir: config.log_dir(),
-        host_needs: config.host_needs(),
         started: clock::boot_time(),
         addresses: config.advertise.clone(),
         shutdown,

@@ -7,13 +7,16 @@
 //! clock of this machine can be slow.
 //!
 //! **Never:** send a private key to another machine, except the CA key to nodes that must be able to sign. No key is in
-//! the log.
+//! the log. A node with a disk key writes no key to its disk in plain text.
 
 mod authority;
 mod browser_certificate;
 mod caller;
+mod disk_key;
 mod error;
 mod files;
+mod key_slots;
+mod locked;
 mod name;
 mod recovery;
 mod seal;
@@ -23,9 +26,12 @@ mod verifier;
 pub use authority::{Authority, CertificateSigningRequest, CertificateSubject, ip_addresses};
 pub use browser_certificate::BrowserCertificate;
 pub use caller::Caller;
+pub use disk_key::DiskKey;
 pub use error::TrustError;
 pub(crate) use files::AUTHORITY_KEY;
 pub use files::{Files, NodeKey, is_trust_file};
+pub use key_slots::{KeySlots, KeySource, is_disk_key_file};
+pub(crate) use locked::{LOCKED_ALERT, is_locked_alert, tls_error};
 pub use recovery::RecoveryKey;
 pub use seal::SecretCipher;
 pub use tls::{ClusterTlsAcceptor, Trust, certified_generation, certified_node, feed, since_1970};

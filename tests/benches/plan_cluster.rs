@@ -284,6 +284,7 @@ fn node_report() -> NodeReport {
         usage: NodeUsage::default(),
         pool: None,
         disks: Vec::new(),
+        encryption: None,
         network: Vec::new(),
         runtime: None,
         limits: None,

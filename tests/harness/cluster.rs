@@ -59,6 +59,8 @@ pub struct LocalClusterSpec {
     pub worker: Option<&'static str>,
     /// Additional sections for the configuration of each node.
     pub extra_config: String,
+    /// Further options of `scrapd init` and `scrapd join`.
+    pub setup_options: Vec<String>,
     /// Folder with the programs of the nodes. `None`: those of this workspace.
     pub programs: Option<PathBuf>,
 }
@@ -87,6 +89,7 @@ impl LocalClusterSpec {
             witness: None,
             worker: None,
             extra_config: String::new(),
+            setup_options: Vec::new(),
             programs: None,
         }
     }
@@ -125,15 +128,16 @@ impl LocalCluster {
     /// A program is missing, or the cluster does not start.
     pub async fn start(spec: LocalClusterSpec) -> anyhow::Result<Self> {
         let mut cluster = Self::create_nodes(spec)?;
+        let options = Vec::from_iter(cluster.spec.setup_options.iter().map(String::as_str));
         let first = cluster.nodes.first_mut().context("the cluster has no nodes")?;
-        first.prepare(&["init", "--cluster", "test"]).await?;
+        first.prepare(&[&["init", "--cluster", "test"], &*options].concat()).await?;
         first.start()?;
         let api = cluster.api.clone();
         for node in cluster.nodes.iter_mut().skip(1) {
             let is_worker = cluster.spec.worker == Some(&node.name);
             let role = if is_worker { "worker" } else { node.role };
             let invitation = api.invitation(&node.name, role).await?;
-            node.prepare(&["join", &invitation, "--timeout", "60s"]).await?;
+            node.prepare(&[&["join", &invitation, "--timeout", "60s"], &*options].concat()).await?;
             node.start()?;
         }
         cluster.wait_for_all_nodes().await?;

@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::{GrainUsage, MetadataView};
 use crate::fence::ConfirmedBy;
 use crate::id::Name;
-use crate::node::{Addresses, Battery, DiskFacts, NodeFacts, NodeRole, NodeUsage, PoolFacts};
+use crate::node::{
+    Addresses, Battery, DiskFacts, NodeEncryption, NodeFacts, NodeRole, NodeUsage, PoolFacts,
+};
 use crate::spec::NodeSpec;
 
 /// A node, as the API returns it.
@@ -63,6 +65,9 @@ pub struct NodeStatus {
     /// The disks of the pool and of the system. Only nodes with ZFS report them.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub disks: Vec<DiskFacts>,
+    /// Its encryption at rest. Absent if the node has no disk key, or the leader has no report of it yet.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub encryption: Option<NodeEncryption>,
     /// Problems of the grain network.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub network: Vec<String>,

@@ -63,6 +63,7 @@ code_list! {
         Warning {
             AwaitingReports: "A new leader lacks the reports of nodes.",
             NodeDown: "A node without running grains is not online." => "scrapctl node info {}",
+            NodeLocked: "An encrypted node cannot get its disk key." => "start its Tang server, or run `scrapd unlock` on node {}",
             NodeFlapping: "A node is drained because it kept losing its lease." => "check its cable, its Wi-Fi and its load: scrapctl node info {}",
             NodeOnBattery: "A node runs on its battery." => "restore mains power",
             StorageFault: "The storage of a node is not healthy." => "scrapctl node info {}",
@@ -102,6 +103,8 @@ code_list! {
             RestoreTestFailed: "The last restore test of a grain has failed." => "scrapctl backup ls",
             TargetFailing: "A target cannot be pruned or verified." => "scrapctl target info {}",
             TargetDamaged: "A target has damaged data." => "scrapctl target info {}",
+            TargetNotAppendOnly: "The server of a target with `appendOnly` lets nodes delete backups." => "start the server in append-only mode, and run `scrapctl target verify {}`",
+            BackupsStopped: "The keys of the cluster were replaced, and no target accepts new backups." => "scrapctl target create NAME LOCATION",
         }
         Info {
             TooFewVoters: "Automatic failover needs more voters." => "add a node; a witness is enough",
@@ -117,6 +120,9 @@ code_list! {
             DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
             TargetUnused: "No policy names a target, so it gets no backups." => "add {} to `backup.targets` of a policy: `scrapctl edit policy NAME`",
             TargetOnOwnDisk: "A target is on a disk with the system or the data of a node." => "mount another disk for its directory, and run `scrapctl target init {}`",
+            BackupsErasable: "A compromised node could erase all backups." => "protect a target, or add removable disks: docs/protect-backups.md",
+            NodeNotEncrypted: "A node of an encrypted cluster has data or keys in plain text.",
+            SecretsExposed: "Secrets have not been changed since the keys of the cluster were replaced." => "change each of them where it is valid, and then set it again: docs/reference/after-a-theft.md#5-change-the-secrets",
             GitDrift: "The cluster differed from the last commit of the followed git branch.",
             NoProxy: "Grains have names, but the cluster has no proxy." => "scrapctl proxy create --domain DOMAIN",
             NotifierFailing: "A notifier cannot deliver its messages." => "scrapctl notify test {}",

@@ -114,7 +114,12 @@ pub enum JobResult {
         on_own_disk: bool,
     },
     /// The verification has ended, and has found this damage.
-    Verified { damage: Option<BackupError> },
+    Verified {
+        damage: Option<BackupError>,
+        /// Whether the server of an append-only target has deleted a test snapshot.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        erasable: bool,
+    },
     /// The work has failed.
     Failed { error: BackupError },
 }

@@ -142,8 +142,11 @@ impl Needs for BackupCommand {
             Self::AssignJob { target, job, node } => None,
             Self::EndJob { target, job, error } => None,
             Self::ReportJob { target, job, node, result } => {
-                matches!(result, JobResult::Maintained { on_own_disk: true, .. })
+                let own_disk = matches!(result, JobResult::Maintained { on_own_disk: true, .. });
+                let erasable = matches!(result, JobResult::Verified { erasable: true, .. });
+                own_disk
                     .then_some(Feature::OwnDisks)
+                    .or(erasable.then_some(Feature::ProtectedTargets))
             }
             Self::ReportDisk { target, node, disk } => None,
         };

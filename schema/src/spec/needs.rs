@@ -129,8 +129,14 @@ needs! {
         test_every, alert_after
     } => { Backups if true, KeptBackups if time_zone.is_some() };
 
-    TargetSpec { node, allow_plaintext, append_only, read_only, verify_every } uses(restic, removable, zfs, ssh)
-        => { Backups if true, KeptBackups if *append_only || *read_only, Verification if verify_every.is_some() };
+    TargetSpec { node, allow_plaintext, append_only, read_only, protected, password, verify_every }
+        uses(restic, removable, zfs, ssh)
+        => {
+            Backups if true,
+            KeptBackups if *append_only || *read_only,
+            Verification if verify_every.is_some(),
+            ProtectedTargets if *protected || password.is_some()
+        };
     ResticTarget { repository, shared, certificate, region } uses(credentials)
         => { TargetAddresses if region.is_some() || repository.starts_with("sftp://") };
     TargetCredentials { user, secret };

@@ -37,6 +37,12 @@ pub struct TargetSpec {
     /// Whether the cluster only restores the backups there. It adds none, and deletes none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// Whether the server keeps snapshots or versions of the target that the login of the nodes cannot delete.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
+    /// The secret with the password of a `readOnly` target that was written with an earlier recovery key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password: Option<Name>,
     /// Interval in which a part of a repository is compared with its checksums, or a removable disk is scrubbed.
     /// `0s` disables this. The default is 7d, and 30d for removable disks.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -216,6 +222,12 @@ impl TargetSpec {
         !self.append_only && !self.read_only
     }
 
+    /// Returns whether the backups are safe from a compromised node only if the server refuses to delete them.
+    #[must_use]
+    pub fn relies_on_append_only(&self) -> bool {
+        self.append_only && !self.protected && !self.read_only
+    }
+
     /// Returns the interval of the verifications. Zero: there are none.
     #[must_use]
     pub fn verification_interval(&self) -> Span {
@@ -247,7 +259,11 @@ impl TargetSpec {
     pub fn secrets(&self) -> impl Iterator<Item = &Name> {
         let credentials = self.restic.as_ref().and_then(|restic| restic.credentials.as_ref());
         let key = self.ssh.as_ref().and_then(|ssh| ssh.key.as_ref());
-        credentials.map(|credentials| &credentials.secret).into_iter().chain(key)
+        credentials
+            .map(|credentials| &credentials.secret)
+            .into_iter()
+            .chain(key)
+            .chain(&self.password)
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::values::{AT, EPOCH, GRAIN, NODE, OPERATION, OTHER, name, snapshot, text};
 
 pub(crate) fn of_backups() -> Vec<Command> {
-    let all = requests().into_iter().chain(jobs()).chain(of_0_1_6()).chain([on_own_disk()]);
+    let all = requests().into_iter().chain(jobs()).chain(of_0_1_6()).chain(of_0_1_7());
     all.map(|command| Command::Backup(Box::new(command))).collect()
 }
 
@@ -129,7 +129,7 @@ fn of_0_1_6() -> Vec<BackupCommand> {
         BackupCommand::Verify { target: target() },
         BackupCommand::Initialize { target: target() },
         BackupCommand::BeginJob { target: target(), job: NewJob::Verify { node: NODE } },
-        report(JobResult::Verified { damage: Some(error.clone()) }),
+        report(JobResult::Verified { damage: Some(error.clone()), erasable: false }),
         report(JobResult::Maintained { changes, error: None, on_own_disk: false }),
         BackupCommand::ReportDamage {
             target: target(),
@@ -143,8 +143,15 @@ fn of_0_1_6() -> Vec<BackupCommand> {
     all
 }
 
-fn on_own_disk() -> BackupCommand {
+fn of_0_1_7() -> [BackupCommand; 3] {
+    let report =
+        |result| BackupCommand::ReportJob { target: name("disk"), job: 9, node: NODE, result };
     let changes = CatalogChanges::default();
-    let result = JobResult::Maintained { changes, error: None, on_own_disk: true };
-    BackupCommand::ReportJob { target: name("disk"), job: 9, node: NODE, result }
+    let spec = json!({"restic": {"repository": "s3:nas/b"}, "readOnly": true, "protected": true, "password": "old"});
+    let spec = serde_json::from_value(spec).unwrap();
+    [
+        report(JobResult::Maintained { changes, error: None, on_own_disk: true }),
+        report(JobResult::Verified { damage: None, erasable: true }),
+        BackupCommand::PutTarget { name: name("nas"), if_index: None, spec },
+    ]
 }

@@ -190,6 +190,11 @@ async fn verify(ctx: &Ctx, name: &Name) -> Result<()> {
         return Err(failed(ctx, &format!("target {name} cannot be verified"), &failure.error));
     }
     check_result(ctx, &view)?;
+    if verification(&view).is_some_and(|it| it.erasable) {
+        let error = BackupError::new("its server has let a node delete a test snapshot")
+            .with_hint("start the server in append-only mode, and repeat this command");
+        return Err(failed(ctx, &format!("target {name} is intact, but not append-only"), &error));
+    }
     ctx.print.note(&match view.spec.zfs {
         Some(_) => format!("target {name} reports no damage; to read all data, scrub its pool"),
         None => format!("all data on target {name} are intact"),

@@ -200,6 +200,10 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     }
     let lines = status.disks.iter().flat_map(|disk| disk_lines(disk, clock, theme));
     lines.enumerate().for_each(|(at, line)| field(if at == 0 { "disks" } else { "" }, &line));
+    if let Some(encryption) = &status.encryption {
+        field("unlocked by", &clean(&encryption.sources.join(", ")));
+        encryption.plain.iter().for_each(|plain| field("unencrypted", &clean(&plain.name)));
+    }
     field("runs", &names(&Vec::from_iter(&facts.runtimes), theme));
     let network = facts.network.as_deref().map(clean);
     field("uplink", network.as_deref().unwrap_or(theme.dash()));

@@ -64,20 +64,14 @@ pub(crate) fn text(
     );
     for reason in &cluster.reasons {
         text.push_str(&format!("  {}\n", clock.localize(reason)));
-        let finding = cluster.findings.iter().find(|it| it.message == *reason);
-        // No other command shows the remedy for these.
-        let codes = [FindingCode::DiskFailing, FindingCode::SyncSilent];
-        if let Some(hint) =
-            finding.filter(|it| codes.contains(&it.code)).and_then(|it| it.hint.as_ref())
-        {
-            text.push_str(&format!("    hint: {}\n", clock.localize(hint)));
-        }
+        text.extend(hint_line(cluster, reason, clock));
     }
     for view in &cluster.waiting {
         text.push_str(&waiting(view, clock, theme));
     }
     for notice in &cluster.notices {
         text.push_str(&format!("note: {}\n", clock.localize(notice)));
+        text.extend(hint_line(cluster, notice, clock));
     }
     text.extend(cluster.backups.iter().map(|summary| backups::summary(summary, clock)));
     if cluster.orphans > 0 {
@@ -96,6 +90,23 @@ pub(crate) fn text(
         text.push_str(&format!("{}\n", lease_timeouts(lease)));
     }
     text
+}
+
+/// Returns the hint for a reason or a notice, if no other command shows its remedy.
+fn hint_line(cluster: &ClusterView, message: &str, clock: &LocalClock) -> Option<String> {
+    const CODES: [FindingCode; 8] = [
+        FindingCode::DiskFailing,
+        FindingCode::SyncSilent,
+        FindingCode::NodeLocked,
+        FindingCode::NodeNotEncrypted,
+        FindingCode::SecretsExposed,
+        FindingCode::BackupsStopped,
+        FindingCode::BackupsErasable,
+        FindingCode::TargetNotAppendOnly,
+    ];
+    let finding = cluster.findings.iter().find(|it| it.message == message)?;
+    let hint = finding.hint.as_ref().filter(|_| CODES.contains(&finding.code))?;
+    Some(format!("    hint: {}\n", clock.localize(hint)))
 }
 
 /// Returns the lease timeouts in one line.

@@ -229,6 +229,7 @@ pub(crate) fn node(of: &str) -> NodeView {
         can_sync: false,
         pool: None,
         disks: Vec::new(),
+        encryption: None,
         reserved: GrainUsage {
             cpu: MilliCpu(500),
             memory: Bytes(256 * MIB),

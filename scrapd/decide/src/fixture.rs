@@ -211,6 +211,7 @@ impl TestCluster {
             usage: NodeUsage::default(),
             pool: self.pools.get(&number).cloned(),
             disks: None,
+            encryption: None,
             network: Vec::new(),
             runtime: None,
             limits: None,

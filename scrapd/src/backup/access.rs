@@ -49,8 +49,10 @@ pub(super) fn target_secrets(
         value.ok_or_else(|| missing.with_hint(format!("scrapctl secret set {name}")))
     };
     let credentials = spec.restic.as_ref().and_then(|restic| restic.credentials.as_ref());
+    let earlier = spec.password.as_ref().map(open).transpose()?;
+    let earlier = earlier.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
     Ok(TargetSecrets {
-        password: key.password().to_owned(),
+        password: earlier.unwrap_or_else(|| key.password().to_owned()),
         ssh_key: spec.ssh.as_ref().and_then(|ssh| ssh.key.as_ref()).map(open).transpose()?,
         credential: credentials.map(|credentials| open(&credentials.secret)).transpose()?,
     })

@@ -1,10 +1,12 @@
-//! Compares the data on a target with their checksums. Never repairs or deletes anything.
+//! Compares the data on a target with their checksums, and tests whether an append-only server refuses deletions. Never
+//! repairs or deletes a backup.
 
 use std::time::Duration;
 
 use scrap_host::backup::TargetErrorKind;
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::JobResult;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::Name;
 use tokio_util::sync::CancellationToken;
 
@@ -26,10 +28,13 @@ pub(super) async fn verify(
     // A scrub takes hours, so it is interrupted for users who read files, and then continues.
     while !cancel.is_cancelled() {
         let open = OpenTarget::open(local, name, false).await?;
+        let tests_server = open.spec.relies_on_append_only()
+            && local.consensus.read(|cluster| cluster.all_run(Feature::ProtectedTargets.since()));
         let find_damage = || async {
             match open.target.verify(part, !open.spec.read_only).await {
-                Err(error) if error.kind == TargetErrorKind::Damaged => Ok(Some(error)),
-                verified => verified.map(|()| None),
+                Ok(()) => Ok((None, tests_server && open.target.permits_deletion().await?)),
+                Err(error) if error.kind == TargetErrorKind::Damaged => Ok((Some(error), false)),
+                Err(error) => Err(error),
             }
         };
         let is_wanted = async {
@@ -46,9 +51,9 @@ pub(super) async fn verify(
             () = cancel.cancelled() => Ok(None),
         };
         let spec = open.spec.clone();
-        if let Some(damage) = open.close(result).await? {
+        if let Some((damage, erasable)) = open.close(result).await? {
             let damage = damage.map(|error| explain(name, &spec, error));
-            return Ok(Some(JobResult::Verified { damage }));
+            return Ok(Some(JobResult::Verified { damage, erasable }));
         }
     }
     Ok(None)

@@ -12,6 +12,7 @@ use scrap_schema::timing::Preset;
 use scrap_schema::unit::Span;
 
 use crate::config::DEFAULT_PATH;
+use crate::trust::KeySource;
 
 /// Parses a time with an offset, or one in the time zone of this machine. A date or a minute means its end.
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
@@ -34,7 +35,8 @@ pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
     ///
     /// Creates the configuration file if it does not exist. If you type it in a terminal without --dataset, --containers
-    /// and --erase, it asks for the storage and the addresses of grains, and starts the node. Scripts get no question.
+    /// and --erase, it asks for the storage, the encryption and the addresses of grains, and starts the node. Scripts get
+    /// no question.
     #[command(
         after_help = "Examples:\n  scrapd init\n  scrapd init --erase /dev/sdb --addresses auto --start"
     )]
@@ -49,6 +51,15 @@ pub enum DaemonCommand {
     /// Without --from and --from-pools, this node becomes the only voter of its cluster, and its daemon must not run.
     /// With them, it must be a running node of a new cluster, which gets the grains of the lost one.
     Recover(Recover),
+    /// Encrypt the data and the keys of this node, or change what unlocks it
+    ///
+    /// To encrypt a node, drain it and stop its daemon first. Afterwards it gets its copies from the other nodes again.
+    #[command(
+        after_help = "Examples:\n  scrapd encrypt tpm\n  scrapd encrypt tang=http://192.168.1.1:8888 passphrase"
+    )]
+    Encrypt(Encrypt),
+    /// Unlock this node with its passphrase or the recovery key, which is read from the terminal or from stdin
+    Unlock(ConfigPath),
     /// Run the daemon until SIGTERM or SIGINT; a second signal ends it immediately
     Run(ConfigPath),
     /// Check this machine while the daemon does not run; otherwise `scrapctl doctor` checks all nodes
@@ -131,6 +142,10 @@ pub struct StepOptions {
     /// Start the service afterwards
     #[arg(long)]
     pub start: bool,
+    /// Encrypt the data and the keys of this node, and unlock them with `tpm`, `tang=URL` or `passphrase`; repeat it
+    /// for further sources. The recovery key always unlocks them
+    #[arg(long, value_name = "SOURCE")]
+    pub encrypt: Vec<KeySource>,
 }
 
 /// The addresses of the first network.
@@ -225,6 +240,9 @@ pub struct Recover {
     /// Continue although no survivor has `ca.key`: all secrets of grains are lost and have to be set again
     #[arg(long)]
     pub new_authority: bool,
+    /// After a theft: replace the CA and the recovery key, and revoke all tokens. Secrets and old backups stay readable
+    #[arg(long, conflicts_with_all = ["show", "new_authority", "from", "from_pools"])]
+    pub new_keys: bool,
     /// Restore a lost cluster from one of its backup targets: the location of a restic repository, such as /mnt/backup
     /// or sftp:USER@HOST:/PATH, or a file with the manifest of the target
     #[arg(long, value_name = "TARGET", conflicts_with_all = ["show", "survivor", "confirm", "new_authority"])]
@@ -244,6 +262,21 @@ pub struct Recover {
     /// Restore a lost cluster from the datasets on the nodes of this one. Prints only a preview without --confirm
     #[arg(long, conflicts_with_all = ["from", "show", "survivor", "new_authority"])]
     pub from_pools: bool,
+}
+
+/// Arguments of `scrapd encrypt`.
+#[derive(Debug, Args)]
+pub struct Encrypt {
+    /// Configuration file of the node
+    #[command(flatten)]
+    pub config: ConfigPath,
+    /// What unlocks the node, besides the recovery key: `tpm`, `tang=URL` or `passphrase`. Any one of them is enough
+    #[arg(value_name = "SOURCE", required = true)]
+    pub sources: Vec<KeySource>,
+    /// Also replace the disk key of an encrypted node, so that earlier passphrases and recovery keys become useless.
+    /// The daemon must be stopped
+    #[arg(long)]
+    pub new_key: bool,
 }
 
 /// Arguments of `scrapd check-config`.

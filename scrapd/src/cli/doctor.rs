@@ -7,10 +7,22 @@ use scrap_schema::api::{CheckResult, CheckView};
 use super::setup::refusal;
 use super::stdout::print_line;
 use crate::config::Config;
+use crate::startup::unlock;
+use crate::trust::KeySlots;
 
 /// Prints the result of each check. Returns an error if one has failed.
 pub(super) async fn run(config: &Config) -> anyhow::Result<()> {
-    let mut results = checks::of_machine(&config.host_needs()).await;
+    let slots = KeySlots::find(&config.data_dir).unwrap_or_default();
+    let needs = config.host_needs(slots.is_some());
+    let mut results = checks::of_machine(&needs).await;
+    if needs.is_encrypted {
+        results.push(match unlock::open_files(config).await {
+            Ok(_) => CheckView::ok("disk key", "this node is unlocked"),
+            Err(error) => {
+                CheckResult::Failed.check("disk key", format!("{error:#}"), "run `scrapd unlock`")
+            }
+        });
+    }
     let address = &config.advertise.api;
     results.push(match checks::connect(address).await {
         Ok(()) => CheckView::ok("daemon", format!("{address} accepts connections")),

@@ -11,6 +11,7 @@ use scrap_host::os::disks::{self, Disk};
 use scrap_host::os::lan::Lan;
 use scrap_host::os::sys::advice::ENABLE_ZFS;
 use scrap_host::os::terminal;
+use scrap_host::storage::zfs::{EncryptedRoot, RootState};
 use scrap_schema::api::InvitationView;
 use scrap_schema::node::NodeRole;
 
@@ -20,6 +21,7 @@ use super::setup::refusal;
 use super::stdout::print_line;
 use super::{first_config, first_network, storage};
 use crate::config::DEFAULT_PATH;
+use crate::trust::KeySource;
 
 /// Asks for the settings of the first node, if a person is there.
 pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
@@ -28,6 +30,9 @@ pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
     dialog.ask_name(&mut args.machine, None)?;
     if !args.machine.has_storage() {
         dialog.ask_storage(&Storage::find(true).await, &mut args.machine)?;
+    }
+    if args.steps.encrypt.is_empty() && can_encrypt(&args.machine).await {
+        args.steps.encrypt = dialog.ask_encryption()?;
     }
     if let Some(lan) = Lan::of(&interface).filter(|_| args.addresses.is_none() && interface != "lo")
     {
@@ -60,8 +65,22 @@ pub(super) async fn for_join(args: &mut Join, invited: &InvitationView) -> anyho
     if invited.zfs && invited.role != NodeRole::Witness && !args.machine.has_storage() {
         dialog.ask_storage(&Storage::find(false).await, &mut args.machine)?;
     }
+    let is_witness = invited.zfs && invited.role == NodeRole::Witness;
+    if args.steps.encrypt.is_empty()
+        && !args.again
+        && (is_witness || can_encrypt(&args.machine).await)
+    {
+        args.steps.encrypt = dialog.ask_encryption()?;
+    }
     args.steps.start = true;
     Ok(())
+}
+
+/// Returns whether the chosen storage is a new dataset, which the ZFS of this machine can encrypt.
+async fn can_encrypt(options: &MachineOptions) -> bool {
+    let Some(root) = options.dataset.as_deref().map(EncryptedRoot::new) else { return false };
+    matches!(root.obstacle().await, Ok(None))
+        && root.state().await.is_ok_and(|it| it != RootState::Plain)
 }
 
 /// Where a machine can store grains.
@@ -227,6 +246,19 @@ impl Dialog {
             self.say(&format!("  {}) {}", at + 1, layout.describe(disks)));
         }
         self.ask("Number", None, |text| numbered(&layouts, text)).map(Some)
+    }
+
+    fn ask_encryption(&mut self) -> anyhow::Result<Vec<KeySource>> {
+        self.say("Should this node be encrypted, in case it is stolen? The recovery key always unlocks it, and:");
+        self.say("  tang=URL     a Tang server in your network, such as on the router");
+        self.say(
+            "  tpm          the TPM of this machine, which protects only a disk that is removed",
+        );
+        self.say("  passphrase   you, after each reboot");
+        self.ask("Encrypt with one or more of these, or `no`", Some("no"), |text| match text {
+            "no" => Ok(Vec::new()),
+            _ => text.split_whitespace().map(|word| word.parse().map_err(str::to_owned)).collect(),
+        })
     }
 
     fn list(&mut self, storage: &Storage, choices: &[Choice<'_>]) {

@@ -6,11 +6,14 @@
 //!
 //! **Never:** guess an identity, or change a folder that contains files of other programs.
 
+mod encryption;
 mod join;
+mod new_keys;
 mod new_node;
 mod recover;
 mod refusal;
 mod rejoin;
+pub(super) mod secret_input;
 
 use scrap_decide::state::cluster::Outcome;
 use scrap_host::os::clock;
@@ -24,10 +27,13 @@ use anyhow::{Context as _, bail};
 use crate::config::Config;
 use crate::consensus::{Consensus, RaftSettings};
 use crate::startup::identity::{NodeIdentity, UNFINISHED};
-use crate::trust::{Files, NodeKey};
+use crate::startup::unlock;
+use crate::trust::{NodeKey, RecoveryKey};
 
 use new_node::{fresh_data_dir, new_node, remove_setup_mark};
 
+pub use encryption::NewDiskKey;
+pub(super) use encryption::{check_storage, encrypt, replace_key};
 pub use join::{join, read_invitation};
 pub use recover::recover;
 pub use refusal::CommandRefusal;
@@ -40,7 +46,7 @@ const FIRST_ID: u32 = 610_000_000;
 pub(crate) const FIRST_NETWORK: &str = "grains";
 
 /// Creates a new cluster with this machine as its first node, and with a network if there are addresses. The daemon must
-/// not run.
+/// not run. Returns the recovery key.
 ///
 /// # Errors
 /// Returns an error if the data folder is in use or not empty, or if the first entry of the log cannot be written.
@@ -48,7 +54,8 @@ pub async fn init(
     config: &Config,
     cluster_name: Name,
     addresses: Option<Range>,
-) -> anyhow::Result<()> {
+    disk_key: Option<NewDiskKey>,
+) -> anyhow::Result<Option<RecoveryKey>> {
     let data_dir = fresh_data_dir(config)?;
     data_dir.write(
         UNFINISHED,
@@ -63,7 +70,9 @@ pub async fn init(
         generation: 0,
     };
     let subject = identity.subject().with_addresses(&config.advertise);
-    let (files, key, now) = (Files::of(data_dir.path()), NodeKey::generate()?, clock::wall());
+    disk_key.map(|it| it.store(config)).transpose()?;
+    let (files, key, now) =
+        (unlock::open_files(config).await?, NodeKey::generate()?, clock::wall());
     let certificate = key.signed(&files.create_authority(&cluster_name)?, &subject, now)?;
     let trust = files.create(&key, &certificate, &files.roots()?)?;
     let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust);
@@ -77,7 +86,7 @@ pub async fn init(
     identity.write(&data_dir)?;
     remove_setup_mark(&data_dir)?;
     tracing::debug!(cluster = %cluster_name, id = %identity.cluster_id, node = %identity.name, "cluster created");
-    Ok(())
+    Ok(files.recovery_key(None)?)
 }
 
 /// Writes the first entry of the log.

@@ -3,7 +3,7 @@
 //!
 //! An address only determines where a call goes. The certificate of the other side proves that it is the right node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use scrap_schema::id::NodeId;
@@ -21,6 +21,8 @@ struct StatedAddress {
 pub(super) struct AddressBook {
     stated: Mutex<BTreeMap<NodeId, StatedAddress>>,
     unreachable: Mutex<BTreeMap<NodeId, String>>,
+    /// The addresses at which a locked node has refused the last call.
+    locked: Mutex<BTreeSet<String>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -46,6 +48,20 @@ impl AddressBook {
         let entry =
             StatedAddress { address: address.to_owned(), registered: registered.to_owned() };
         stated.insert(node, entry.clone()) != Some(entry)
+    }
+
+    /// Records whether a locked node has refused a call. `address` is only evaluated if this can be news.
+    pub(super) fn record_lock(&self, is_locked: bool, address: impl FnOnce() -> Option<String>) {
+        let is_relevant = is_locked || !lock(&self.locked).is_empty();
+        let Some(address) = is_relevant.then(address).flatten() else { return };
+        match is_locked {
+            true => lock(&self.locked).insert(address),
+            false => lock(&self.locked).remove(&address),
+        };
+    }
+
+    pub(super) fn locked(&self) -> BTreeSet<String> {
+        lock(&self.locked).clone()
     }
 
     /// Returns the nodes that did not answer the last search for a leader, with their addresses.

@@ -35,7 +35,7 @@ use super::piggyback::skip_bare_commits;
 use super::settings::{RaftSettings, Timers};
 use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
 use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
-use crate::trust::{TrustError, certified_generation, certified_node};
+use crate::trust::{TrustError, certified_generation, certified_node, is_locked_alert};
 
 /// Number of bytes that are read from a snapshot at once.
 const CHUNK: usize = 256 << 10;
@@ -231,7 +231,9 @@ impl RaftPeers {
             .post(format!("{url}{}", wire::ADDRESS))
             .header(wire::CLUSTER, self.generation.cluster.to_string())
             .header(wire::GENERATION, self.generation.current);
-        let answer = request.timeout(self.timers.rpc).json(own).send().await.ok()?;
+        let sent = request.timeout(self.timers.rpc).json(own).send().await;
+        self.addresses.record_lock(is_locked(&sent), || Some(address.to_owned()));
+        let answer = sent.ok()?;
         let node = certified_node(&answer)?;
         self.record_headers(node, &answer);
         let accepted = answer.status().is_success();
@@ -294,6 +296,7 @@ impl RaftPeers {
             node: self.describe(node),
             source: source.without_url(),
         };
+        self.addresses.record_lock(is_locked(&sent), || self.address(node));
         let response = sent.map_err(http)?;
         self.record_headers(node, &response);
         let status = response.status();
@@ -304,6 +307,10 @@ impl RaftPeers {
         let text = text.chars().take(300).collect();
         Err(CallError::Refused { node: self.describe(node), status: status.as_u16(), text })
     }
+}
+
+fn is_locked(sent: &reqwest::Result<reqwest::Response>) -> bool {
+    sent.as_ref().is_err_and(|error| is_locked_alert(error))
 }
 
 impl RaftNetworkFactory<Types> for RaftPeers {

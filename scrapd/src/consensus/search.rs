@@ -79,6 +79,14 @@ impl Consensus {
         self.inner.peers.addresses.unreachable()
     }
 
+    /// Returns the nodes that have refused the last call of this node because they lack their disk keys.
+    #[must_use]
+    pub fn locked_nodes(&self) -> BTreeSet<NodeId> {
+        let locked = self.inner.peers.addresses.locked();
+        let others = (!locked.is_empty()).then(|| self.addresses_of_others()).into_iter().flatten();
+        others.filter(|(_, address)| locked.contains(address)).map(|(node, _)| node).collect()
+    }
+
     /// Searches for the other nodes whenever there is no leader, and answers their announcements, until `shutdown` is
     /// cancelled. `listen` is the address of the listener for nodes, whose port also receives the announcements.
     /// `configured` are addresses of nodes in the configuration.

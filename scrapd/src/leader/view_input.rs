@@ -21,6 +21,7 @@ impl LeaderState {
             leader: consensus.live_leader(),
             voters: consensus.members().voters,
             unreachable: consensus.unreachable_nodes(),
+            locked: consensus.locked_nodes(),
         };
         let now = clock::now();
         consensus.read(|cluster| {

@@ -21,7 +21,7 @@ use scrap_host::os::processes::Usage;
 use scrap_host::storage::datasets::{Dataset, DatasetRole};
 use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
-use scrap_schema::node::{DiskFacts, GrainReport, NodeUsage, PoolFacts};
+use scrap_schema::node::{DiskFacts, GrainReport, NodeEncryption, NodeUsage, PoolFacts};
 use scrap_schema::route::RouteCheck;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::spec::HostName;
@@ -49,6 +49,8 @@ pub struct AgentState {
     lease_holder: LeaseHolder,
     /// The disks of the pool and of the system.
     pub(crate) disks: Vec<DiskFacts>,
+    /// `None`: the node has no disk key, or has not checked its encryption yet.
+    pub(crate) encryption: Option<NodeEncryption>,
     /// The alerts that this node has reported.
     pub(crate) raised_alerts: RaisedAlerts,
     /// The start of the daemon that is registered.

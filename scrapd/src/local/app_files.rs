@@ -8,13 +8,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use scrap_host::image::store::Store;
+use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use tokio::sync::OwnedMutexGuard;
+
+use crate::config::Config;
 
 /// The default folder, in the data folder.
 pub(crate) const FOLDER: &str = "images";
 const GRAINS: &str = "grains";
 const ROOTS: &str = "roots";
+const STORE: &str = "store";
 
 /// The base URLs that replace each of some registries.
 pub type Registries = BTreeMap<String, Vec<String>>;
@@ -35,6 +39,17 @@ pub struct AppFiles {
 }
 
 impl AppFiles {
+    /// Returns the folder of a node.
+    pub(crate) fn folder_of(config: &Config) -> PathBuf {
+        config.host.images.clone().unwrap_or_else(|| config.data_dir.join(FOLDER))
+    }
+
+    /// Deletes all images and writable layers of a node that runs no grain.
+    pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
+        let mut parts = [GRAINS, ROOTS, STORE].into_iter();
+        parts.try_for_each(|part| ignore_not_found(fs::remove_dir_all(folder.join(part))))
+    }
+
     /// Opens the folder, and creates it if it is missing.
     ///
     /// # Errors
@@ -47,7 +62,7 @@ impl AppFiles {
         for path in [folder, &folder.join(GRAINS)] {
             fs::set_permissions(path, Permissions::from_mode(0o711))?;
         }
-        let (store, folder) = (Store::open(&folder.join("store"))?, folder.to_owned());
+        let (store, folder) = (Store::open(&folder.join(STORE))?, folder.to_owned());
         let (shares_roots, claims, locks) = Default::default();
         Ok(Self { store, keeper, registries, shares_roots, claims, folder, locks })
     }

@@ -61,15 +61,16 @@ fn error_chain(error: TrustError) -> String {
 impl CertificateManager {
     /// Checks the certificate and the CA key regularly, until `shutdown` is cancelled.
     pub async fn run(self, shutdown: CancellationToken) {
-        let (mut recorded_at, mut last_error) =
-            (Timestamp::default(), [String::new(), String::new()]);
+        let (mut recorded_at, mut last_error) = (Timestamp::default(), <[String; 3]>::default());
         loop {
             // Read before the checks, so that the wait below detects a change that happens meanwhile.
-            let part = self.must_sign(self.me);
+            let part = self.duties();
             let authority = self.update_ca_key().await;
             let certificate = self.certificate().await;
             let mut pause = CHECK_INTERVAL;
-            let results = [("authority", authority), ("certificate", certificate)];
+            let slot = self.update_recovery_slot().await;
+            let results =
+                [("authority", authority), ("certificate", certificate), ("recovery slot", slot)];
             for ((what, done), last_error) in results.into_iter().zip(&mut last_error) {
                 // An error that follows a success is logged again.
                 let before = std::mem::replace(last_error, done.err().unwrap_or_default());
@@ -81,7 +82,7 @@ impl CertificateManager {
                     warn!(
                         what,
                         why = *last_error,
-                        "cannot update the certificate or the CA key; retrying"
+                        "cannot update the certificate or a key of this node; retrying"
                     );
                 }
             }
@@ -97,7 +98,7 @@ impl CertificateManager {
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => (),
-                () = self.signer_role_changed(part) => (),
+                () = self.duties_changed(part) => (),
                 () = shutdown.cancelled() => return,
             }
         }
@@ -116,10 +117,16 @@ impl CertificateManager {
         voters.contains(&node) || self.consensus.read(|it| needs_ca_key(it, voters.len(), node))
     }
 
-    /// Returns when [`Self::must_sign`] no longer returns `part` for this node.
-    async fn signer_role_changed(&self, part: bool) {
+    /// Returns what decides which keys this node needs: whether it must sign, and the encrypted recovery key.
+    pub(super) fn duties(&self) -> (bool, Option<String>) {
+        let sealed = self.consensus.read(|cluster| cluster.identity.as_ref()?.recovery_key.clone());
+        (self.must_sign(self.me), sealed)
+    }
+
+    /// Returns when [`Self::duties`] no longer returns `part`.
+    async fn duties_changed(&self, part: (bool, Option<String>)) {
         let mut changes = self.consensus.changes();
-        while self.must_sign(self.me) == part {
+        while self.duties() == part {
             // Members and voters change with log entries.
             let _ = tokio::time::timeout(ROLE_CHECK_INTERVAL, changes.changed()).await;
         }

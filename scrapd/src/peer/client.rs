@@ -17,8 +17,8 @@ use thiserror::Error;
 
 use super::messages::{
     CertificateRequest, DecryptedSecrets, FoundDatasets, HEADER_FEATURES, HEADER_OFFER,
-    HEADER_STREAM, MembershipStatus, OfferBody, PREFETCH, PoolFeatures, SnapshotReport,
-    StreamReceipt, TargetKeys,
+    HEADER_STREAM, MembershipStatus, OfferBody, PREFETCH, PoolFeatures, RecoverySlotRequest,
+    SnapshotReport, StreamReceipt, TargetKeys,
 };
 use super::traffic::{StreamId, Traffic, new_stream_id};
 use crate::consensus::Consensus;
@@ -296,6 +296,19 @@ impl PeerClient {
     pub async fn give_authority(&self, node: NodeId, key: &str) -> PeerResult<()> {
         let request = self.http.post(self.url(node, "/peer/authority")?).json(key).timeout(ASK);
         self.parse_answer(node, "a CA key request", request).await
+    }
+
+    /// Requests the recovery slot for the disk key of this node. Returns `None` if the other node lacks the CA key.
+    ///
+    /// # Errors
+    /// Returns an error if the node cannot be reached, or its version has no encryption.
+    pub async fn recovery_slot(
+        &self,
+        node: NodeId,
+        request: &RecoverySlotRequest,
+    ) -> PeerResult<Option<String>> {
+        let request = self.http.post(self.url(node, "/peer/recovery-slot")?).json(request);
+        self.parse_answer(node, "a recovery slot request", request.timeout(ASK)).await
     }
 
     /// Returns the membership status of this node from another node's point of view.

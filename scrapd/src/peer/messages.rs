@@ -21,6 +21,15 @@ pub struct CertificateRequest {
     pub request: String,
 }
 
+/// The request of a node that its disk key is encrypted with the recovery key.
+#[derive(Serialize, Deserialize)]
+pub struct RecoverySlotRequest {
+    /// The disk key.
+    pub disk_key: String,
+    /// The encrypted recovery key in the state of the requesting node. The other node may not have applied it yet.
+    pub recovery_key: Option<String>,
+}
+
 /// The answer to a node that queries its membership status. Removed nodes receive it, too, before they delete their
 /// keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

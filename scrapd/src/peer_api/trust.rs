@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use super::{Answer, Rejection, calling_node, conflict, reject, unavailable};
 use crate::consensus::require_cluster_node;
 use crate::peer::certificates::CertificateManager;
-use crate::peer::messages::CertificateRequest;
+use crate::peer::messages::{CertificateRequest, RecoverySlotRequest};
 use crate::peer::relocation::move_connection;
 use crate::trust::Caller;
 
@@ -28,6 +28,7 @@ pub fn routes(certificates: CertificateManager) -> Router {
     let with_time_limit = from_fn(limit_time);
     Router::new()
         .route("/peer/authority", get(authority).post(take_authority))
+        .route("/peer/recovery-slot", post(recovery_slot))
         .layer(cluster_guard)
         // Also for nodes that were removed: they query their status before they delete their keys.
         .route("/peer/standing", get(membership_status))
@@ -73,6 +74,16 @@ async fn take_authority(
     require_signer(&certificates, caller)?;
     certificates.files.keep_authority(&key).map_err(conflict)?;
     Ok(Json(()).into_response())
+}
+
+/// Encrypts the disk key of any member. The result reveals nothing about the recovery key.
+async fn recovery_slot(
+    State(certificates): State<CertificateManager>,
+    Extension(caller): Extension<Caller>,
+    Json(request): Json<RecoverySlotRequest>,
+) -> Answer {
+    calling_node(caller, "request this")?;
+    Ok(Json(certificates.create_recovery_slot(&request).map_err(conflict)?).into_response())
 }
 
 /// Returns the membership status to any node that has a certificate of this cluster, even if it was removed.

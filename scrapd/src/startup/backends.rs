@@ -30,7 +30,7 @@ use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{Cause, DatasetError, Datasets as _};
 use scrap_host::storage::dir::DirDatasets;
 use scrap_host::storage::mem::MemDatasets;
-use scrap_host::storage::zfs::{ZfsDatasets, ZfsSettings};
+use scrap_host::storage::zfs::{EncryptedRoot, ZfsDatasets, ZfsSettings};
 use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
@@ -45,10 +45,11 @@ use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 use crate::consensus::Consensus;
 use crate::local::Host;
 use crate::local::agent_state::handle::Handle;
-use crate::local::app_files::{self, AppFiles};
+use crate::local::app_files::AppFiles;
 use crate::local::offer::Offer;
 use crate::logging::chain;
 use crate::peer::certificates::CertificateManager;
+use crate::trust::DiskKey;
 use crate::{agent, peer_api};
 
 /// Pause between two attempts.
@@ -173,7 +174,7 @@ async fn open_with_retries(
     let mut last = String::new();
     loop {
         let opened = async {
-            let opening = try_open(config, consensus);
+            let opening = try_open(config, certificates);
             tokio::pin!(opening);
             if let Ok(opened) = tokio::time::timeout(REPORT_AFTER, &mut opening).await {
                 return Ok(opened);
@@ -259,8 +260,12 @@ async fn report_reason(certificates: CertificateManager, why: String, stop: Canc
     }
 }
 
-async fn try_open(config: &Config, consensus: &Consensus) -> Result<Backends, OpenFailure> {
+async fn try_open(
+    config: &Config,
+    CertificateManager { consensus, files, .. }: &CertificateManager,
+) -> Result<Backends, OpenFailure> {
     let timing = consensus.read(|cluster| cluster.target_timing());
+    unlock_datasets(config, files.disk_key()).await.map_err(classify_error)?;
     let host = Arc::new(backends(config, timing).await.map_err(classify_error)?);
     let space = host.datasets.space().await.map_err(|error| classify_error(error.into()))?.total;
     let agent = Handle::default();
@@ -288,11 +293,18 @@ fn classify_error(error: anyhow::Error) -> OpenFailure {
     if passes { OpenFailure::Transient(error) } else { OpenFailure::Permanent(error) }
 }
 
+/// Must precede all other backends, because it mounts the folder for images.
+async fn unlock_datasets(config: &Config, key: Option<&DiskKey>) -> anyhow::Result<()> {
+    let Some((root, key)) = config.root_dataset().zip(key) else { return Ok(()) };
+    let opened =
+        EncryptedRoot::new(root).open(&key.for_datasets(), &AppFiles::folder_of(config)).await;
+    opened.with_context(|| format!("the datasets below `{root}` cannot be unlocked"))
+}
+
 /// Opens the backends that the configuration names.
 async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let backups = BackupDirs::of(&config.run_dir, &config.data_dir);
-    let images =
-        config.host.images.clone().unwrap_or_else(|| config.data_dir.join(app_files::FOLDER));
+    let images = AppFiles::folder_of(config);
     // A node without a keeper runs no applications, but it can pull their images.
     let apps =
         AppFiles::open(&images, keeper(config).unwrap_or_default(), config.registries.clone());
@@ -310,7 +322,7 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
     let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
     let (datasets, runtime) = (datasets?, runtime?);
     let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
-    let backups = backups.beside_dataset(config.host_needs().dataset);
+    let backups = backups.beside_dataset(config.root_dataset().map(str::to_owned));
     let (net, guard) = (net(config)?, guard(config, timing).await?);
     let offer = Offer::new(config, &datasets);
     Ok(Host { secrets, offer, datasets, runtime, net, guard, backups, apps })

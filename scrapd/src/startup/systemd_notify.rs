@@ -1,9 +1,11 @@
 //! Reports to systemd that the node is ready or still waits, that it is alive, and that it ends. This requires
 //! `Type=notify` and `WatchdogSec=` in the unit. Without systemd it does nothing.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use sd_notify::{NotifyState, notify, watchdog_enabled};
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +17,7 @@ const WORK_LIMIT: Duration = Duration::from_secs(60);
 const START_LIMIT: Duration = Duration::from_secs(15);
 /// The text in `systemctl status` after this time.
 const WAITING: &str =
-    "waiting for its storage or for a majority of the voters: see `scrapctl status`";
+    "waiting for its disk key, its storage or a majority of the voters: see `scrapctl status`";
 
 /// The steps of the start of the daemon. Each token is cancelled when its step has ended.
 #[derive(Clone, Default)]
@@ -24,9 +26,15 @@ pub(crate) struct StartProgress {
     pub(crate) waits_for_others: CancellationToken,
     /// The node is online.
     pub(crate) ready: CancellationToken,
+    reports: Arc<OnceLock<JoinHandle<()>>>,
 }
 
 impl StartProgress {
+    /// Starts [`report_state`] on a runtime, unless it runs.
+    pub(crate) fn begin_reports(&self, runtime: &tokio::runtime::Handle, ends: &CancellationToken) {
+        self.reports.get_or_init(|| runtime.spawn(report_state(self.clone(), ends.clone())));
+    }
+
     /// Waits until the node is ready, or until a limit has passed. Returns whether it is ready.
     async fn wait(&self) -> bool {
         let _ = timeout(WORK_LIMIT, self.waits_for_others.cancelled()).await;
@@ -49,7 +57,7 @@ pub(crate) fn extend_timeout(time: Duration) {
 
 /// Reports that the node is ready, and then regularly that it is alive, until `ends` is cancelled. Run this on the
 /// runtime that renews the leases: if its threads hang, the reports stop, and systemd restarts the daemon.
-pub(crate) async fn report_state(start: StartProgress, ends: CancellationToken) {
+async fn report_state(start: StartProgress, ends: CancellationToken) {
     let reports = async {
         let is_ready = start.wait().await;
         notify_systemd(NotifyState::Ready);

@@ -1,4 +1,8 @@
-//! The keys and certificates in the data folder of a node. Only the user of the daemon can read them.
+//! The keys and certificates in the data folder of a node. Only the user of the daemon can read them. A node with a
+//! disk key encrypts its private keys.
+
+mod derived;
+mod encrypted;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -9,6 +13,7 @@ use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
 
 use super::authority::{Authority, CertificateSubject, new_key};
+use super::disk_key::DiskKey;
 use super::error::TrustError;
 use super::tls::{Trust, parse_certified_key, since_1970, validity};
 use crate::data_dir::write_whole;
@@ -21,6 +26,8 @@ pub(crate) const AUTHORITY_KEY: &str = "ca.key";
 const CERTIFICATE: &str = "node.pem";
 /// The key of this node. It never leaves the machine.
 const KEY: &str = "node.key";
+/// The disk key, encrypted with the recovery key.
+pub(super) const RECOVERY_SLOT: &str = "disk-key.recovery";
 
 /// Returns whether a file in the data folder is one of these.
 #[must_use]
@@ -80,13 +87,20 @@ fn key_error(source: rcgen::Error) -> TrustError {
 #[derive(Debug, Clone)]
 pub struct Files {
     dir: PathBuf,
+    disk_key: Option<DiskKey>,
 }
 
 impl Files {
     /// Returns the keys and certificates in this data folder.
     #[must_use]
     pub fn of(data_dir: &Path) -> Self {
-        Self { dir: data_dir.to_owned() }
+        Self { dir: data_dir.to_owned(), disk_key: None }
+    }
+
+    /// Returns the keys and certificates in a subfolder, which have the same disk key.
+    #[must_use]
+    pub fn below(&self, name: &str) -> Self {
+        Self { dir: self.dir.join(name), ..self.clone() }
     }
 
     /// Returns the data folder.
@@ -99,9 +113,14 @@ impl Files {
         TrustError::File { path: self.dir.join(name), why: why.to_string() }
     }
 
-    fn find(&self, name: &str) -> Result<Option<String>, TrustError> {
-        match std::fs::read_to_string(self.dir.join(name)) {
-            Ok(text) => Ok(Some(text)),
+    pub(super) fn find(&self, name: &str) -> Result<Option<String>, TrustError> {
+        self.find_stored(name)?.map(|text| self.decrypt(name, text)).transpose()
+    }
+
+    /// Returns the text of a file as it is on the disk.
+    fn find_stored(&self, name: &str) -> Result<Option<String>, TrustError> {
+        match std::fs::read(self.dir.join(name)) {
+            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.file_error(name, error)),
         }
@@ -111,8 +130,8 @@ impl Files {
         self.find(name)?.ok_or_else(|| self.file_error(name, "it is missing"))
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<(), TrustError> {
-        write_whole(&self.dir, name, text)
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<(), TrustError> {
+        write_whole(&self.dir, name, &self.encrypt(name, text)?)
             .map_err(|error| self.file_error(name, crate::logging::chain(&error)))
     }
 
@@ -155,6 +174,15 @@ impl Files {
         self.write(CERTIFICATE, certificate)?;
         self.write(ROOTS, roots)?;
         Ok(trust)
+    }
+
+    /// Replaces all keys and certificates by those of another folder.
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be read or written.
+    pub fn replace_by(&self, other: &Self) -> Result<(), TrustError> {
+        let mut names = [KEY, CERTIFICATE, ROOTS, AUTHORITY_KEY].into_iter();
+        names.try_for_each(|name| self.write(name, &other.read(name)?))
     }
 
     /// Returns the key of this node.

@@ -2,12 +2,11 @@
 
 use std::str::FromStr;
 
-use scrap_schema::id::Name;
-
 use super::error::TrustError;
-use super::files::Files;
 use super::seal::SecretCipher;
 
+/// The label of the encrypted key in the replicated state.
+const LABEL: &str = "recovery-key";
 /// Crockford's base 32, which has no letters that look like digits.
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
 /// Each half has this many groups of this many characters, which is 125 bits.
@@ -35,7 +34,7 @@ fn half(characters: impl Iterator<Item = char>) -> String {
 }
 
 impl RecoveryKey {
-    fn derive(ca_key: &[u8]) -> Self {
+    pub(super) fn derive(ca_key: &[u8]) -> Self {
         let derive = |context| {
             let bytes = blake3::derive_key(context, ca_key).into_iter();
             half(
@@ -78,12 +77,15 @@ impl RecoveryKey {
     /// # Errors
     /// Returns an error if the machine provides no random numbers.
     pub fn seal(&self, cipher: &SecretCipher) -> Result<String, TrustError> {
-        cipher.seal(&sealed_name()?, self.reveal().as_bytes())
+        cipher.seal_as(LABEL, self.reveal().as_bytes())
     }
-}
 
-fn sealed_name() -> Result<Name, TrustError> {
-    "recovery-key".parse().map_err(|_| TrustError::Request("invalid name".to_owned()))
+    /// Decrypts the result of [`Self::seal`].
+    pub(super) fn open(cipher: &SecretCipher, sealed: &str) -> Result<Self, TrustError> {
+        let text = cipher.open_as(LABEL, sealed).and_then(|bytes| String::from_utf8(bytes).ok());
+        let lost = "the cluster has lost its recovery key; enter it again with `scrapctl backup key --set`";
+        text.and_then(|text| text.parse().ok()).ok_or_else(|| TrustError::Request(lost.to_owned()))
+    }
 }
 
 /// Accepts what people make of a key that they have written down: capitals, spaces, and letters that look like digits.
@@ -106,29 +108,10 @@ impl FromStr for RecoveryKey {
     }
 }
 
-impl Files {
-    /// Returns the recovery key, or `None` if this node does not have the CA key. `sealed` is the key that the
-    /// replicated state contains instead of the derived one.
-    ///
-    /// # Errors
-    /// Returns an error if the CA key cannot be read, or is not the one that has encrypted `sealed`.
-    pub fn recovery_key(&self, sealed: Option<&str>) -> Result<Option<RecoveryKey>, TrustError> {
-        let Some(sealed) = sealed else {
-            return Ok(self.authority_der()?.map(|key| RecoveryKey::derive(&key)));
-        };
-        let Some(cipher) = self.sealer()? else { return Ok(None) };
-        let text =
-            cipher.open(&sealed_name()?, sealed).and_then(|bytes| String::from_utf8(bytes).ok());
-        let lost = "the cluster has lost its recovery key; enter it again with `scrapctl backup key --set`";
-        text.and_then(|text| text.parse().ok())
-            .map(Some)
-            .ok_or_else(|| TrustError::Request(lost.to_owned()))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::trust::Files;
 
     /// Backups of all earlier versions depend on these values.
     #[test]

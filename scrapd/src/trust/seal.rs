@@ -2,13 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rcgen::KeyPair;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use scrap_schema::id::Name;
 
 use super::error::TrustError;
-use super::files::Files;
 
 /// Encrypts and decrypts secrets.
 pub struct SecretCipher {
@@ -17,23 +15,11 @@ pub struct SecretCipher {
     pub id: String,
 }
 
-impl Files {
-    /// Returns the cipher of this cluster, or `None` if this node does not have the CA key.
-    ///
-    /// # Errors
-    /// Returns an error if the key is damaged or cannot be read.
-    pub fn sealer(&self) -> Result<Option<SecretCipher>, TrustError> {
-        // The cipher uses a derived key, so that the same key never both encrypts and signs.
-        let derive = |key: Vec<u8>| blake3::derive_key("scrap 2026-12-19 secrets of grains", &key);
-        self.authority_der()?.map(derive).as_ref().map(SecretCipher::new).transpose()
-    }
-
-    /// Returns the CA key as bytes, from which other keys are derived.
-    pub(super) fn authority_der(&self) -> Result<Option<Vec<u8>>, TrustError> {
-        let Some(pem) = self.authority_key()? else { return Ok(None) };
-        let invalid = |_| TrustError::Request("the CA key is invalid".to_owned());
-        Ok(Some(KeyPair::from_pem(&pem).map_err(invalid)?.serialize_der()))
-    }
+/// Returns random bytes from the operating system.
+pub(super) fn random<const N: usize>() -> Result<[u8; N], TrustError> {
+    let mut bytes = [0; N];
+    let failed = |_| TrustError::Request("this machine provides no random numbers".to_owned());
+    SystemRandom::new().fill(&mut bytes).map(|()| bytes).map_err(failed)
 }
 
 impl SecretCipher {
@@ -50,11 +36,14 @@ impl SecretCipher {
     /// # Errors
     /// Returns an error if the machine provides no random numbers.
     pub fn seal(&self, name: &Name, secret: &[u8]) -> Result<String, TrustError> {
-        let failed = |_| TrustError::Request("this machine provides no random numbers".to_owned());
-        let mut nonce = [0; NONCE_LEN];
-        SystemRandom::new().fill(&mut nonce).map_err(failed)?;
-        let mut sealed = secret.to_vec();
-        let aad = Aad::from(name.as_str().as_bytes());
+        self.seal_as(name.as_str(), secret)
+    }
+
+    /// Like [`Self::seal`], with a label that need not be the name of a secret.
+    pub(super) fn seal_as(&self, label: &str, secret: &[u8]) -> Result<String, TrustError> {
+        let failed = |_| TrustError::Request("the secret is too long".to_owned());
+        let (nonce, mut sealed) = (random::<NONCE_LEN>()?, secret.to_vec());
+        let aad = Aad::from(label.as_bytes());
         let unique = Nonce::assume_unique_for_key(nonce);
         self.key.seal_in_place_append_tag(unique, aad, &mut sealed).map_err(failed)?;
         Ok(BASE64.encode([&nonce[..], &sealed].concat()))
@@ -64,10 +53,15 @@ impl SecretCipher {
     /// changed.
     #[must_use]
     pub fn open(&self, name: &Name, sealed: &str) -> Option<Vec<u8>> {
+        self.open_as(name.as_str(), sealed)
+    }
+
+    /// Decrypts the result of [`Self::seal_as`].
+    pub(super) fn open_as(&self, label: &str, sealed: &str) -> Option<Vec<u8>> {
         let mut bytes = BASE64.decode(sealed).ok()?;
         let (nonce, rest) = bytes.split_first_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let aad = Aad::from(name.as_str().as_bytes());
+        let aad = Aad::from(label.as_bytes());
         self.key.open_in_place(nonce, aad, rest).ok().map(|secret| secret.to_vec())
     }
 }
@@ -75,6 +69,7 @@ impl SecretCipher {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::trust::Files;
 
     #[test]
     fn secret_requires_its_name_and_key() {

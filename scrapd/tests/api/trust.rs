@@ -52,6 +52,7 @@ async fn node_can_only_send_its_own_reports() {
         usage: Default::default(),
         pool: None,
         disks: None,
+        encryption: None,
         network: Vec::new(),
         runtime: None,
         limits: None,

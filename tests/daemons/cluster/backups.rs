@@ -3,6 +3,7 @@
 mod identity;
 mod recovery;
 mod targets;
+mod theft;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,7 +14,7 @@ use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, program, wait_f
 use tokio::process::Command;
 
 /// Runs `scrapctl`, and returns whether it has succeeded, and its output.
-async fn try_ctl(cluster: &LocalCluster, line: &str) -> anyhow::Result<(bool, String)> {
+pub(crate) async fn try_ctl(cluster: &LocalCluster, line: &str) -> anyhow::Result<(bool, String)> {
     let mut command = Command::new(program("scrapctl")?);
     let server = format!("unix:{}", cluster.node("ada")?.server());
     command.env("SCRAP_SERVER", server).env("HOME", cluster.root());
@@ -21,7 +22,7 @@ async fn try_ctl(cluster: &LocalCluster, line: &str) -> anyhow::Result<(bool, St
     Ok((output.status.success(), String::from_utf8([output.stdout, output.stderr].concat())?))
 }
 
-async fn ctl(cluster: &LocalCluster, line: &str) -> anyhow::Result<String> {
+pub(crate) async fn ctl(cluster: &LocalCluster, line: &str) -> anyhow::Result<String> {
     let (has_succeeded, output) = try_ctl(cluster, line).await?;
     ensure!(has_succeeded, "scrapctl {line}: {output}");
     Ok(output)

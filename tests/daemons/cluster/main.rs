@@ -8,6 +8,7 @@ mod backups;
 mod battery;
 mod connection_flood;
 mod demo;
+mod encryption;
 mod fail_over;
 mod files;
 mod forecast;

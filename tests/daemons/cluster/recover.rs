@@ -8,6 +8,7 @@ use scrap_schema::api::{GrainState, NodeState, OperationView, QuorumView};
 use scrap_schema::operation::OperationState;
 use scrap_tests::cluster::api::ApiRequest;
 use scrap_tests::cluster::grain::{Guestbook, GuestbookEntry, idle_grain, policy};
+use scrap_tests::cluster::node::NodeUnderTest;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
@@ -248,12 +249,12 @@ fn restore_files(backup: &Path, data: &Path) -> anyhow::Result<()> {
 const RECOVER: [&str; 4] = ["recover", "--confirm", "test", "--new-authority"];
 
 /// Starts a recovery and kills it when the condition holds. Returns whether it was still running.
-async fn kill_recovery(
-    cluster: &LocalCluster,
+pub(crate) async fn kill_recovery(
+    node: &NodeUnderTest,
+    arguments: &[&str],
     is_reached: impl Fn(&Path) -> bool + Send + 'static,
 ) -> anyhow::Result<bool> {
-    let bob = cluster.node("bob")?;
-    let (mut recovery, data) = (bob.spawn(&RECOVER)?, bob.data());
+    let (mut recovery, data) = (node.spawn(arguments)?, node.data());
     let task = tokio::task::spawn_blocking(move || -> anyhow::Result<bool> {
         while !is_reached(&data) {
             if let Some(ended) = recovery.try_wait()? {
@@ -282,7 +283,7 @@ async fn recovery_can_be_repeated_after_kill_at_any_step() -> anyhow::Result<()>
     let mut killed_count = 0;
     for (kill_point, is_reached) in KILL_POINTS {
         restore_files(&backup, &data)?;
-        killed_count += u32::from(kill_recovery(&cluster, is_reached).await?);
+        killed_count += u32::from(kill_recovery(cluster.node("bob")?, &RECOVER, is_reached).await?);
         check_repeated_recovery(&cluster, kill_point, &before).await?;
     }
     assert!(
@@ -294,7 +295,7 @@ async fn recovery_can_be_repeated_after_kill_at_any_step() -> anyhow::Result<()>
     for after in (0..12).map(|at| Duration::from_millis(at * 25)) {
         restore_files(&backup, &data)?;
         let began = Instant::now();
-        kill_recovery(&cluster, move |_| began.elapsed() >= after).await?;
+        kill_recovery(cluster.node("bob")?, &RECOVER, move |_| began.elapsed() >= after).await?;
         check_repeated_recovery(&cluster, &format!("after {after:?}"), &before).await?;
     }
     cluster.node_mut("bob")?.start()?;

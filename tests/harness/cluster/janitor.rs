@@ -6,7 +6,7 @@ use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
 
 use scrap_host::runtime::guard::remove_shared_state;
-use scrap_host::runtime::secrets::SecretsDir;
+use scrap_host::runtime::secrets::{DiskKeyCache, SecretsDir};
 use scrap_tests::cluster::{disk, processes};
 
 fn main() -> std::io::Result<()> {
@@ -31,6 +31,7 @@ fn remove_memory_files(folder: &Path) -> std::io::Result<()> {
         let run_dir = node?.path().join("run");
         let _ = remove_shared_state(&run_dir);
         let _ = SecretsDir::of(&run_dir).remove_all();
+        let _ = DiskKeyCache::of(&run_dir).remove();
     }
     Ok(())
 }

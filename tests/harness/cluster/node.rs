@@ -1,6 +1,7 @@
 //! A node under test: its folder, its configuration and its daemon.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -152,8 +153,22 @@ impl NodeUnderTest {
     /// # Errors
     /// The program cannot be started.
     pub async fn run_to_end(&self, arguments: &[&str]) -> anyhow::Result<(bool, String)> {
-        let mut command = self.scrapd(arguments)?;
-        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        self.run_with_input(arguments, "").await
+    }
+
+    /// Like [`Self::run_to_end`], with a short text on stdin.
+    ///
+    /// # Errors
+    /// The program cannot be started.
+    pub async fn run_with_input(
+        &self,
+        arguments: &[&str],
+        input: &str,
+    ) -> anyhow::Result<(bool, String)> {
+        let (mut command, (reader, mut writer)) = (self.scrapd(arguments)?, std::io::pipe()?);
+        writer.write_all(input.as_bytes())?;
+        drop(writer);
+        command.stdin(reader).stdout(Stdio::piped()).stderr(Stdio::piped());
         let output = tokio::task::spawn_blocking(move || command.output()).await??;
         let output_bytes = [output.stdout, output.stderr].concat();
         Ok((output.status.success(), String::from_utf8_lossy(&output_bytes).into_owned()))

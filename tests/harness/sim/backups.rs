@@ -112,7 +112,7 @@ impl Sim {
                 self.backups.retain(|id, _| !changes.pruned.contains(id));
                 JobResult::Maintained { changes, error: None, on_own_disk: false }
             }
-            Task::Verify { .. } => JobResult::Verified { damage: None },
+            Task::Verify { .. } => JobResult::Verified { damage: None, erasable: false },
             Task::Test { .. } => return None,
         })
     }

@@ -353,6 +353,7 @@ impl SimMachine {
             usage: NodeUsage { cpu: MilliCpu(0), memory: Bytes(0), disk: used },
             pool: Some(self.pool_facts(sizes)),
             disks: None,
+            encryption: None,
             network: Vec::new(),
             runtime: None,
             limits: None,

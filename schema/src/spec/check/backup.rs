@@ -121,6 +121,12 @@ impl Validate for TargetSpec {
             "the interval is too short",
             &format!("use at least {EVERY_MIN}, or 0s for no verifications"),
         );
+        faults.require(
+            self.password.is_none() || self.read_only,
+            "/password",
+            "the recovery key would not open new backups on a target with another password",
+            "add `readOnly: true`, and create a new target for new backups",
+        );
         let uses_ssh = self.zfs.is_some() || matches!(repository, Some(Repository::Sftp { .. }));
         let unused = "this target is not reached by ssh";
         faults.require(self.ssh.is_none() || uses_ssh, "/ssh", unused, "remove `ssh`");

@@ -194,6 +194,7 @@ fn quorum_report_shows_different_versions() {
             `replicate.mode: sync` for volumes
             backups of a grain and its volumes from one moment
             copies and backups of the children of an adopted dataset
+            `protected` and `password` of targets, and the test of append-only servers
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -186,6 +186,7 @@ impl Observed {
             stored.disks.clone_from(disks);
         }
         self.growth.entry(renewal.node).or_default().record(renewal.pool.as_ref(), now.boot);
+        stored.encryption.clone_from(&renewal.encryption);
         stored.network.clone_from(&renewal.network);
         stored.runtime.clone_from(&renewal.runtime);
         stored.apps.clone_from(&renewal.apps);

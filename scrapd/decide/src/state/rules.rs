@@ -12,6 +12,7 @@ mod battery;
 mod child_datasets;
 mod devices;
 mod failover;
+mod keys;
 mod labels;
 mod lists;
 mod network;
@@ -41,6 +42,8 @@ pub(crate) use failover::{
     is_owner_confirmed_off, is_owner_confirmed_stopped, loss_text, may_run, requested_failover_of,
 };
 pub use failover::{sync_copy_after_stop, too_many_nodes_silent};
+pub(crate) use keys::exposed_secrets;
+pub use keys::{KEY_REPLACEMENT, data_only_on, describe_secrets};
 pub(crate) use labels::{missing_label, missing_label_hint, no_place_hint, shared_hint};
 pub(crate) use lists::{count, join_first};
 pub(crate) use network::keeps_mac;

@@ -218,6 +218,17 @@ impl Target {
         }
     }
 
+    /// Returns whether the server of a repository has deleted a test snapshot. ZFS targets are not tested.
+    ///
+    /// # Errors
+    /// Returns an error if the test cannot run.
+    pub async fn permits_deletion(&self) -> Result<bool> {
+        match &self.0 {
+            Kind::Restic(restic) => restic.permits_deletion().await,
+            Kind::Pool(_) => Ok(false),
+        }
+    }
+
     /// Writes the files of a backup into an empty folder.
     ///
     /// # Errors

@@ -8,6 +8,8 @@ mod program;
 mod tree;
 
 use std::fs::File;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -31,6 +33,8 @@ pub use program::is_lock_owner_gone;
 const EMPTY: &str = ".scrap-empty";
 /// The feature with which restic stores an unchanged directory once, although each view of it has another device number.
 const STABLE_TREES: &str = "device-id-for-hardlinks";
+/// The tag of the snapshot with which [`Restic::permits_deletion`] tests the server.
+const PROBE: &str = "scrap-append-only-test";
 /// Number of verifications that together read all data.
 const PARTS: u32 = 8;
 /// Maximum number of snapshots in one command line.
@@ -40,7 +44,7 @@ const FORGET_AT_ONCE: usize = 500;
 pub(super) struct Restic {
     program: Program,
     /// Keeps the files with the keys.
-    keys: SshCommand,
+    _keys: SshCommand,
 }
 
 impl Restic {
@@ -82,7 +86,7 @@ impl Restic {
         program.env.push(("RESTIC_REPOSITORY", repository));
         let password_file = keys.write("password", secrets.password.as_bytes())?;
         program.env.push(("RESTIC_PASSWORD_FILE", password_file));
-        let restic = Self { program, keys };
+        let restic = Self { program, _keys: keys };
         if create {
             if let Some(point) = mountpoint::unmounted(Path::new(&settings.repository)) {
                 let what = format!("{} is in /etc/fstab, but is not mounted", point.display());
@@ -94,6 +98,10 @@ impl Restic {
     }
 
     async fn create(&self) -> Result<()> {
+        // The job before a change of the target can still be creating it. Two commands at once would leave a key that
+        // does not fit the repository.
+        static CREATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let _alone = CREATING.lock().await;
         match self.program.output(&["init"]).await {
             Err(error) if error.what.contains("already exists") => Ok(()),
             Err(error) if error.what.contains("already initialized") => Ok(()),
@@ -115,6 +123,28 @@ impl Restic {
         let mut arguments = vec!["check", "--quiet", &data];
         arguments.extend((!may_write).then_some("--no-lock"));
         self.program.output(&arguments).await.map(drop)
+    }
+
+    /// Tries to delete a tiny snapshot. If the server refuses, the snapshot stays for the next test.
+    pub(super) async fn permits_deletion(&self) -> Result<bool> {
+        let probes = async || {
+            let list = ["snapshots", "--json", "--no-lock", "--tag", PROBE];
+            output::ids(&self.program.output(&list).await?)
+        };
+        let mut ids = probes().await?;
+        if ids.is_empty() {
+            let backup = ["backup", "--quiet", "--host", output::TAG, "--tag", PROBE, "--stdin"];
+            let call = Call { stdin: Some(line_break()?), ..Call::of(&backup) };
+            self.program.run(call, |_| ()).await?;
+            ids = probes().await?;
+        }
+        let missing = || TargetErrorKind::Other.error("restic has not saved the test snapshot");
+        let id = ids.first().ok_or_else(missing)?;
+        match self.program.output(&["forget", "--quiet", id]).await {
+            Err(error) if error.kind != TargetErrorKind::ReadOnly => Err(error),
+            // Some versions report success although the server has refused.
+            Ok(_) | Err(_) => Ok(!probes().await?.contains(id)),
+        }
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {
@@ -166,8 +196,7 @@ impl Restic {
             }
             None => {
                 arguments.extend(["--stdin", "--stdin-filename", EMPTY]);
-                let path = self.keys.write("empty", b"\n")?;
-                Some(File::open(path).map_err(TargetError::local("cannot open a temporary file"))?)
+                Some(line_break()?)
             }
         };
         drop(entries);
@@ -284,6 +313,14 @@ impl Restic {
     pub(super) async fn remove_locks(&self) -> Result<()> {
         self.program.output(&["unlock", "--remove-all"]).await.map(drop)
     }
+}
+
+/// Returns the input for the smallest backup that restic accepts.
+fn line_break() -> Result<File> {
+    let filled = std::io::pipe().and_then(|(reader, mut writer)| {
+        writer.write_all(b"\n").map(|()| OwnedFd::from(reader).into())
+    });
+    filled.map_err(TargetError::local("cannot create a pipe"))
 }
 
 /// Returns the pattern of restic that matches only this path.

@@ -42,6 +42,8 @@ pub struct HostNeeds {
     pub dataset: Option<String>,
     /// Its watchdog device.
     pub watchdog: Option<PathBuf>,
+    /// Whether it has a disk key.
+    pub is_encrypted: bool,
 }
 
 /// Returns the release of the running kernel.
@@ -67,6 +69,9 @@ pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
         checks.push(cgroups(&found.into_iter().flat_map(|it| it.controllers).collect()));
         checks.extend(apparmor(Path::new("/sys/kernel/security/apparmor")));
         checks.push(routing(Path::new("/proc/sys/net")));
+    }
+    if needs.is_encrypted {
+        checks.extend(swap(Path::new("/")));
     }
     checks.push(clock().await);
     if needs.runs_grains {
@@ -202,6 +207,25 @@ fn apparmor(folder: &Path) -> Option<CheckView> {
         )
     };
     Some(Warning.check("apparmor", format!("{state}, so containers are less isolated"), hint))
+}
+
+/// Finds swap space through which keys and secrets can reach a disk in plain text.
+fn swap(root: &Path) -> Option<CheckView> {
+    let is_safe = |device: &str| {
+        let name = device.strip_prefix("/dev/").unwrap_or_default();
+        let uuid = std::fs::read_to_string(root.join(format!("sys/block/{name}/dm/uuid")));
+        name.starts_with("zram") || uuid.is_ok_and(|uuid| uuid.starts_with("CRYPT-"))
+    };
+    let table = std::fs::read_to_string(root.join("proc/swaps")).ok()?;
+    let mut devices = table.lines().skip(1).filter_map(|line| line.split_whitespace().next());
+    Some(match devices.find(|device| !is_safe(device)) {
+        None => CheckView::ok("swap", "no memory is swapped to an unencrypted disk"),
+        Some(device) => Warning.check(
+            "swap",
+            format!("keys and secrets can be written to {device}, which is not encrypted by itself"),
+            format!("unless it is on an encrypted disk, run `swapoff {device}`, and remove it from /etc/fstab. The package `zram-tools` provides swap in memory"),
+        ),
+    })
 }
 
 /// Finds out whether another program has made the machine a router. SCRAP leaves both of these switches off.
@@ -371,5 +395,26 @@ mod tests {
         let found = cgroups(&["cpu".to_owned(), "pids".to_owned()].into());
         assert!(found.result == Failed && found.hint.unwrap().contains("cgroup_enable=memory"));
         assert_eq!(watchdog(Some(Path::new("/no/watchdog"))).result, Failed);
+    }
+
+    #[test]
+    fn swap_is_safe_only_in_memory_or_on_dm_crypt() {
+        let root = tempfile::tempdir().unwrap();
+        for (folder, uuid) in [("dm-0", "CRYPT-LUKS2-1"), ("dm-1", "LVM-1")] {
+            let folder = root.path().join("sys/block").join(folder).join("dm");
+            std::fs::create_dir_all(&folder).unwrap();
+            std::fs::write(folder.join("uuid"), uuid).unwrap();
+        }
+        std::fs::create_dir(root.path().join("proc")).unwrap();
+        for (table, warns) in [
+            ("", false),
+            ("/dev/zram0 partition\n/dev/dm-0 partition", false),
+            ("/dev/zram0 partition\n/dev/dm-1 partition", true),
+            ("/var/swap file", true),
+        ] {
+            std::fs::write(root.path().join("proc/swaps"), format!("Filename Type\n{table}"))
+                .unwrap();
+            assert_eq!(swap(root.path()).unwrap().result == Warning, warns, "{table}");
+        }
     }
 }

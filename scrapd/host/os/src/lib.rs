@@ -7,6 +7,7 @@ pub mod allocator;
 #[cfg_attr(target_os = "freebsd", allow(dead_code, reason = "only containers use most of it"))]
 pub mod cgroups;
 pub mod checks;
+pub mod clevis;
 pub mod clock;
 pub mod devices;
 pub mod disks;

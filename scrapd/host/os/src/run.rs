@@ -5,6 +5,7 @@
 //! **Never:** pass a command line to a shell of the host, or split a string into arguments.
 
 use std::ffi::OsStr;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
@@ -43,8 +44,26 @@ pub fn find_program(name: &OsStr, path: &OsStr) -> Option<PathBuf> {
 /// # Errors
 /// If it is not installed, fails or hangs. The error contains its messages.
 pub async fn output(program: &str, arguments: &[&str]) -> std::io::Result<String> {
+    output_of(program, arguments, Stdio::null()).await
+}
+
+/// Like [`output`], with a text for stdin that fits into a pipe.
+///
+/// # Errors
+/// As for [`output`].
+pub async fn output_for(input: &str, program: &str, arguments: &[&str]) -> std::io::Result<String> {
+    let (reader, mut writer) = std::io::pipe()?;
+    // A longer text would block this thread for ever.
+    rustix::io::ioctl_fionbio(&writer, true)?;
+    writer.write_all(input.as_bytes())?;
+    drop(writer);
+    output_of(program, arguments, reader.into()).await
+}
+
+async fn output_of(program: &str, arguments: &[&str], stdin: Stdio) -> std::io::Result<String> {
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let mut command = command(OsStr::new(program), &arguments);
+    command.stdin(stdin);
     let ended = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output();
     let ended = tokio::time::timeout(OUTPUT_WITHIN, ended).await;
     let ended = ended.map_err(|_| std::io::Error::other(format!("`{program}` hangs")))?;

@@ -1,8 +1,10 @@
-//! Determines whether a person has typed the command that started this process.
+//! Determines whether a person has typed the command that started this process, and reads passphrases.
 //!
 //! **Invariant:** a command in a script is not typed, even if the script runs in a terminal.
 
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _, Write as _};
+
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 /// Returns whether this process is a command of an interactive shell, also behind `sudo`. A script that runs in a
 /// terminal passes the terminal on, too, but only an interactive shell gives each command a process group of its own.
@@ -19,6 +21,23 @@ pub fn is_typed() -> bool {
     }
     // ssh makes the command of `ssh -t HOST COMMAND` the leader of a session.
     has_terminal && command.group == command.id && command.session != command.id
+}
+
+/// Asks for a line on a terminal without showing what is typed. Returns it with its line break.
+///
+/// # Errors
+/// If the file is not a terminal, or cannot be read.
+pub fn read_hidden(mut terminal: &std::fs::File, prompt: &str) -> io::Result<String> {
+    let before = tcgetattr(terminal)?;
+    let mut hidden = before.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    hidden.local_modes.insert(LocalModes::ECHONL);
+    tcsetattr(terminal, OptionalActions::Now, &hidden)?;
+    let mut line = String::new();
+    let read = write!(terminal, "{prompt}: ")
+        .and_then(|()| io::BufRead::read_line(&mut io::BufReader::new(terminal), &mut line));
+    tcsetattr(terminal, OptionalActions::Now, &before)?;
+    read.map(|_| line)
 }
 
 struct Process {

@@ -1,7 +1,8 @@
-//! Stores the secrets of grains as files in memory. Each grain can read only its own. The contents are never printed.
+//! Stores the secrets of grains and the disk key of the node as files in memory. Each grain can read only its own. The
+//! contents are never printed.
 //!
-//! **Invariant:** the files exist only while the grain runs or is being started, and reach no disk except for swap
-//! space.
+//! **Invariant:** the secrets of a grain exist only while it runs or is being started. No file reaches a disk except
+//! for swap space.
 //!
 //! **Never:** pass a secret as an argument or an environment variable.
 
@@ -23,6 +24,51 @@ pub const INSIDE: &str = "/run/secrets";
 pub struct SecretsDir {
     /// Symbolic link to the directory in memory.
     link: PathBuf,
+}
+
+/// Keeps the disk key of an unlocked node in memory, so that only a reboot locks the node again.
+#[derive(Debug, Clone)]
+pub struct DiskKeyCache(SecretsDir);
+
+impl DiskKeyCache {
+    const FILE: &str = "key";
+
+    /// Returns the cache of the node with this run directory.
+    #[must_use]
+    pub fn of(run_dir: &Path) -> Self {
+        Self(SecretsDir { link: run_dir.join("disk-key") })
+    }
+
+    /// Returns the key, if the node was unlocked since the machine started.
+    #[must_use]
+    pub fn read(&self) -> Option<String> {
+        fs::read_to_string(self.0.existing_dir()?.join(Self::FILE)).ok()
+    }
+
+    /// Replaces the key.
+    ///
+    /// # Errors
+    /// If this machine has no memory file system, or if it is full.
+    pub fn write(&self, key: &str) -> io::Result<()> {
+        if let Some(run_dir) = self.0.link.parent().filter(|it| !it.exists()) {
+            fs::create_dir_all(run_dir)?;
+            // All users must reach the socket of the daemon there, whatever the umask of the operator is.
+            fs::set_permissions(run_dir, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        }
+        let folder = self.0.open_or_create_dir()?;
+        let new = folder.join(random_name()?);
+        let mut options = fs::OpenOptions::new();
+        options.write(true).create_new(true).mode(0o400).open(&new)?.write_all(key.as_bytes())?;
+        fs::rename(new, folder.join(Self::FILE))
+    }
+
+    /// Deletes the key, as a reboot does.
+    ///
+    /// # Errors
+    /// If a file cannot be deleted.
+    pub fn remove(&self) -> io::Result<()> {
+        self.0.remove_all()
+    }
 }
 
 impl SecretsDir {

@@ -56,6 +56,7 @@ mod datasets_impl;
 mod destroy;
 mod diff;
 mod dying_jails;
+mod encrypted_root;
 mod encryption;
 #[cfg(target_os = "linux")]
 mod file_watch;
@@ -95,6 +96,7 @@ mod written;
 use command::ZfsCommand;
 pub use copy::copy_tree;
 use dataset_lock::{DatasetLockGuard, ZfsDatasetLock};
+pub use encrypted_root::{EncryptedRoot, RootState};
 use kept::KeptDatasets;
 use library::ZfsLibrary;
 use names::DatasetNames;
@@ -322,6 +324,12 @@ impl ZfsDatasets {
         }
         inner.recover_datasets().await?;
         Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Returns the root dataset.
+    #[must_use]
+    pub fn root(&self) -> EncryptedRoot {
+        EncryptedRoot::new(self.inner.names.root())
     }
 
     /// See [`crate::any::AnyDatasets::lacks_idmap`].

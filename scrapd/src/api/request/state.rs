@@ -150,7 +150,11 @@ impl Api {
     pub(crate) fn no_quorum_error(&self, why: &str) -> ApiError {
         let consensus = &self.daemon.consensus;
         let describe = |(node, address): (NodeId, String)| {
-            format!("; {} does not answer at {address}", consensus.read(|it| it.node_name(node)))
+            let name = consensus.read(|it| it.node_name(node));
+            match consensus.locked_nodes().contains(&node) {
+                true => format!("; {name} is locked"),
+                false => format!("; {name} does not answer at {address}"),
+            }
         };
         let nodes: String = consensus.unreachable_nodes().into_iter().map(describe).collect();
         let error = ApiError::no_quorum(&format!("{why}{nodes}"));

@@ -40,6 +40,7 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         usage: report.map(|report| report.usage),
         pool: report.and_then(|report| report.pool.clone()),
         disks: report.map(|report| report.disks.clone()).unwrap_or_default(),
+        encryption: report.and_then(|report| report.encryption.clone()),
         network: report.map(|report| report.network.clone()).unwrap_or_default(),
         runtime: report.and_then(|report| report.runtime.clone()),
         can_sync: input.cluster.all_run(Feature::Synchronous.since())

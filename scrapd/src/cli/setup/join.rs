@@ -15,13 +15,15 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
+use super::encryption::NewDiskKey;
 use super::new_node::{fresh_data_dir, new_node, remove_setup_mark};
 use super::refusal::{CommandRefusal, refusal, usage};
 use super::rejoin;
 use crate::config::{Config, DatasetsBackend};
 use crate::consensus::{Consensus, RaftSettings};
 use crate::startup::identity::{NodeIdentity, UNFINISHED};
-use crate::trust::{Files, NodeKey};
+use crate::startup::unlock;
+use crate::trust::{NodeKey, tls_error};
 
 /// Limit for one request to one server.
 const ASK: Duration = Duration::from_secs(10);
@@ -52,8 +54,13 @@ pub async fn join(
     invitation: &ConnectionString,
     limit: Duration,
     again: bool,
+    disk_key: Option<NewDiskKey>,
 ) -> anyhow::Result<()> {
     let data_dir = if again { rejoin::used_data_dir(config)? } else { fresh_data_dir(config)? };
+    if again {
+        // The invitation must not be used up by a node that cannot store its new key.
+        unlock::open_files(config).await?;
+    }
     let (new, key) = (new_node(config)?, NodeKey::generate()?);
     let NewNode { name, role, labels, addresses, facts } = new;
     let body = JoinBody { name, role, labels, addresses, facts, request: key.request()? };
@@ -79,9 +86,11 @@ pub async fn join(
             "`scrapd join` has not finished in this folder. It can be repeated.\n",
         )?;
     }
-    let trust = Files::of(data_dir.path()).create(&key, &joined.certificate, &joined.authority)?;
+    disk_key.map(|it| it.store(config)).transpose()?;
+    let files = unlock::open_files(config).await?;
+    let trust = files.create(&key, &joined.certificate, &joined.authority)?;
     if again {
-        rejoin::forget_authority(&data_dir, &joined.authority)?;
+        rejoin::forget_authority(&data_dir, &files, &joined.authority)?;
     }
     // Creates the empty log now, so that a missing log always indicates an error later.
     let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust);
@@ -246,21 +255,11 @@ async fn ask_server<T: DeserializeOwned>(
 
 /// Returns whether the TLS error means that the server does not belong to the cluster of the invitation.
 fn is_of_other_cluster(error: &(dyn std::error::Error + 'static)) -> bool {
-    use rustls::{CertificateError, Error};
-    if let Some(error) = error.downcast_ref() {
-        return matches!(
-            error,
-            Error::InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature
-            )
-        );
-    }
-    // `source()` of an I/O error skips the error that it contains.
-    let carried = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-    match carried {
-        Some(carried) => is_of_other_cluster(carried),
-        None => error.source().is_some_and(is_of_other_cluster),
-    }
+    use rustls::CertificateError::{BadSignature, UnknownIssuer};
+    matches!(
+        tls_error(error),
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature))
+    )
 }
 
 /// Returns why there is no answer. Uses the innermost cause only, because the outer ones repeat that the request

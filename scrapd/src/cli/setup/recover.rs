@@ -11,11 +11,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use scrap_decide::explain::preview;
 use scrap_decide::state::cluster::{Cluster, Outcome, generation_after};
+use scrap_decide::state::rules::KEY_REPLACEMENT;
 use scrap_host::os::clock;
 use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;
 
+use super::new_keys;
 use super::refusal::{refusal, usage};
 use crate::cli::args::Recover;
 use crate::cli::stdout::print_line;
@@ -23,6 +25,7 @@ use crate::config::Config;
 use crate::consensus::{self, Consensus, OfflineRaftState, RaftSettings, SurvivorReport};
 use crate::data_dir::DataDir;
 use crate::startup::identity::{IdentityError, NodeIdentity, RECOVERING, STALE_GENERATION};
+use crate::startup::unlock;
 use crate::trust::{AUTHORITY_KEY, Files, Trust};
 
 /// Limit for the election, in which this node is the only voter.
@@ -40,8 +43,11 @@ pub async fn recover(config: &Config, options: &Recover) -> anyhow::Result<()> {
     has_log(config, &identity)?;
     let begun = interrupted_generation(&data_dir)?;
     let generation = begun.unwrap_or_else(|| generation_after(identity.generation, identity.node));
-    let files = Files::of(data_dir.path());
-    let trust = files.open()?;
+    let files = unlock::open_files(config).await?;
+    // After an interruption, only the new keys are certain to match each other.
+    let mut new = begun.and_then(|_| new_keys::find(&files));
+    let replaces_keys = options.new_keys || new.is_some();
+    let trust = new.as_ref().unwrap_or(&files).open()?;
     let settings = RaftSettings::of(config, identity.node, identity.cluster_id, trust.clone());
     let settings = settings.of_generation(identity.generation);
     let survivor = consensus::read_state(&settings, files.authority_key()?.is_some()).await?;
@@ -53,10 +59,19 @@ pub async fn recover(config: &Config, options: &Recover) -> anyhow::Result<()> {
     if begun.is_none() {
         let others = read_survivors(&options.survivor)?;
         check_newest_log(&survivor, &others)?;
+        if !replaces_keys {
+            check_majority_is_lost(&survivor)?;
+        }
         check_ca_key(&survivor, &others, options, data_dir.path())?;
     }
     print_line(survivor.to_string().trim_end());
     print_plan(&survivor, generation)?;
+    if replaces_keys {
+        if new.is_none() {
+            new_keys::check(&survivor.state, generation, &files)?;
+        }
+        new_keys::describe(&survivor.state).into_iter().for_each(print_line);
+    }
     if options.dry_run {
         print_line("nothing was changed: this was a dry run");
         return Ok(());
@@ -65,18 +80,39 @@ pub async fn recover(config: &Config, options: &Recover) -> anyhow::Result<()> {
     if begun.is_none() {
         back_up_databases(&data_dir, generation)?;
     }
+    let identity = NodeIdentity { generation, ..identity };
+    if new.is_none() {
+        new_keys::remove(&files)?;
+        new = replaces_keys.then(|| new_keys::create(&files, &identity)).transpose()?;
+    }
     data_dir.write(RECOVERING, &format!("{generation}\n"))?;
     consensus::become_only_voter(&settings, &config.advertise.peer).await?;
-    commit_generation(settings.of_generation(generation), &identity).await?;
-    let identity = NodeIdentity { generation, ..identity };
-    sign(&files, &trust, &identity)?;
+    let keys = new.as_ref().map(|new| (&files, new));
+    commit_generation(settings.of_generation(generation), identity.node, keys).await?;
+    match &new {
+        Some(new) => files.replace_by(new)?,
+        None => sign(&files, &trust, &identity)?,
+    }
     identity.write(&data_dir)?;
+    new_keys::remove(&files)?;
     let mark = data_dir.path().join(RECOVERING);
     std::fs::remove_file(&mark).with_context(|| format!("cannot remove `{}`", mark.display()))?;
     print_line(format!(
         "the cluster was recovered as generation {generation}; start this node with {START_COMMAND}"
     ));
-    print_line("then follow the rest of docs/reference/the-majority-is-gone.md");
+    print_next_steps(&files, replaces_keys)
+}
+
+fn print_next_steps(files: &Files, has_new_keys: bool) -> anyhow::Result<()> {
+    let Some(key) = files.recovery_key(None)?.filter(|_| has_new_keys) else {
+        print_line("then follow the rest of docs/reference/the-majority-is-gone.md");
+        return Ok(());
+    };
+    print_line("then follow the rest of docs/reference/after-a-theft.md");
+    print_line(format!("recovery key: {}", key.reveal()));
+    print_line(
+        "keep it outside of the cluster, together with the old one, which opens the old backups",
+    );
     Ok(())
 }
 
@@ -190,6 +226,10 @@ fn check_newest_log(survivor: &OfflineRaftState, others: &[SurvivorReport]) -> a
             return Err(refusal(what, "recover from that node: its newer entries would be lost"));
         }
     }
+    Ok(())
+}
+
+fn check_majority_is_lost(survivor: &OfflineRaftState) -> anyhow::Result<()> {
     if survivor.voters == BTreeSet::from([survivor.node]) {
         let what = "this node is the only voter, so it already has a majority";
         return Err(refusal(what, format!("start it with {START_COMMAND}")));
@@ -324,23 +364,36 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     std::fs::File::open(to)?.sync_all()
 }
 
-/// Commits the first entry of the new generation.
-async fn commit_generation(settings: RaftSettings, identity: &NodeIdentity) -> anyhow::Result<()> {
+/// Commits the first entries of the new generation. `keys` are the old and the new ones, if they are replaced.
+async fn commit_generation(
+    settings: RaftSettings,
+    node: NodeId,
+    keys: Option<(&Files, &Files)>,
+) -> anyhow::Result<()> {
     let generation = settings.generation;
     let consensus = Consensus::open(settings).await?;
-    let proposed = propose(&consensus, generation, identity.node).await;
+    let committed = async {
+        let mut leadership = consensus.leadership();
+        let elected = leadership.wait_for(|leadership| leadership.is_leader);
+        tokio::time::timeout(ELECTION, elected)
+            .await
+            .context("this node did not become the leader in time; run `scrapd recover` again")??;
+        propose(&consensus, None, Command::RecoverCluster { generation, node }).await?;
+        let Some((old, new)) = keys else { return Ok(()) };
+        for command in
+            consensus.read(|cluster| new_keys::commands(cluster, generation, old, new))?
+        {
+            propose(&consensus, Some(KEY_REPLACEMENT), command).await?;
+        }
+        Ok(())
+    };
+    let committed = committed.await;
     consensus.close().await;
-    proposed
+    committed
 }
 
-async fn propose(consensus: &Consensus, generation: u64, node: NodeId) -> anyhow::Result<()> {
-    let mut leadership = consensus.leadership();
-    let elected = leadership.wait_for(|leadership| leadership.is_leader);
-    tokio::time::timeout(ELECTION, elected)
-        .await
-        .context("this node did not become the leader in time; run `scrapd recover` again")??;
-    let command = Command::RecoverCluster { generation, node };
-    let proposal = Proposal::own(clock::wall(), command);
+async fn propose(consensus: &Consensus, by: Option<&str>, command: Command) -> anyhow::Result<()> {
+    let proposal = Proposal { by: by.map(str::to_owned), ..Proposal::own(clock::wall(), command) };
     let committed = consensus.propose(proposal).await.context("cannot recover the cluster")?;
     match committed.outcome.context("cannot recover the cluster")? {
         Outcome::Done | Outcome::Unchanged => Ok(()),

@@ -5,6 +5,7 @@ use anyhow::Context as _;
 use scrap_host::backup::BackupDirs;
 use scrap_schema::id::NodeId;
 
+use super::new_keys;
 use super::refusal::refusal;
 use crate::agent::{disks, outages, usage};
 use crate::config::Config;
@@ -12,7 +13,7 @@ use crate::data_dir::DataDir;
 use crate::local::{app_files, restarts};
 use crate::startup::identity::{FILE, RECOVERING, STALE_GENERATION, UNFINISHED};
 use crate::startup::last_run;
-use crate::trust::{Authority, Files, is_trust_file};
+use crate::trust::{Authority, Files, is_disk_key_file, is_trust_file};
 
 /// Locks the data folder of a machine that was a node earlier. Also accepts a folder in which an earlier `join --again`
 /// was interrupted.
@@ -39,6 +40,7 @@ fn is_identity_file(name: &str) -> bool {
         ["raft.db", "state.db", "snapshot-", restarts::FILE, outages::FILE, usage::FILE];
     is_trust_file(name)
         || marks.contains(&name)
+        || name.starts_with(new_keys::FOLDER)
         || databases.iter().any(|prefix| name.starts_with(prefix))
 }
 
@@ -50,8 +52,12 @@ pub(super) fn must_keep(name: &str) -> bool {
 }
 
 fn is_known(name: &str) -> bool {
-    let is_of_machine = name.starts_with(disks::FILE) || name == BackupDirs::CACHE;
-    is_identity_file(name) || must_keep(name) || is_of_machine || name.contains(".tmp")
+    let is_of_machine = is_disk_key_file(name) || name.starts_with(disks::FILE);
+    is_identity_file(name)
+        || must_keep(name)
+        || is_of_machine
+        || name.contains(".tmp")
+        || name == BackupDirs::CACHE
 }
 
 /// Moves the identity and databases of the earlier node to the folder `former-N`, where N is the new node id. Moves the
@@ -84,10 +90,15 @@ pub(super) fn move_old_identity(data_dir: &DataDir, becomes: NodeId) -> anyhow::
 
 /// Deletes the earlier CA key if it belongs to the authority that has just signed this node's certificate, because the
 /// nodes that need this key have it. Any other CA key may be the last copy and is kept.
-pub(super) fn forget_authority(data_dir: &DataDir, authority: &str) -> anyhow::Result<()> {
+pub(super) fn forget_authority(
+    data_dir: &DataDir,
+    files: &Files,
+    authority: &str,
+) -> anyhow::Result<()> {
     for name in data_dir.entries()?.into_iter().filter(|name| name.starts_with("former-")) {
-        let former = Files::of(&data_dir.path().join(name));
-        let key = former.authority_key()?;
+        let former = files.below(&name);
+        // A key that cannot be read is kept.
+        let key = former.authority_key().unwrap_or_default();
         if key.is_some_and(|key| Authority::open(authority, &key).is_ok()) {
             former.forget_authority()?;
         }
@@ -111,7 +122,8 @@ mod tests {
             std::fs::write(dir.path().join(folder).join(AUTHORITY_KEY), key).unwrap();
         }
         std::fs::create_dir(dir.path().join("former-6")).unwrap();
-        forget_authority(&data_dir, &format!("{}{}", present.0, lost.0)).unwrap();
+        forget_authority(&data_dir, &Files::of(dir.path()), &format!("{}{}", present.0, lost.0))
+            .unwrap();
         let has = |folder: &str| dir.path().join(folder).join(AUTHORITY_KEY).exists();
         assert_eq!((has("former-5"), has("former-5-2")), (false, true));
     }
@@ -170,7 +182,7 @@ mod tests {
             dir.path().display()
         );
         let config = Config::parse(&text).unwrap();
-        for file in ["node.json", "disks.json"] {
+        for file in ["node.json", "disks.json", "disk-key.json", "disk-key.recovery"] {
             std::fs::write(dir.path().join(file), "").unwrap();
         }
         for folder in ["run", "lost+found", "pool"] {

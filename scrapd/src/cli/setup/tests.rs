@@ -111,16 +111,18 @@ async fn join_retries_until_a_leader_answers() {
     .await;
     // No server listens at the first address.
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    join(&config, &invitation(&[closed, address]), LIMIT, false).await.unwrap();
+    join(&config, &invitation(&[closed, address]), LIMIT, false, None).await.unwrap();
     assert_eq!(asked.load(Ordering::SeqCst), 2);
     let identity = NodeIdentity::find(&config.data_dir).unwrap().unwrap();
     assert_eq!((identity.node, identity.cluster_id), (NodeId(4), ClusterId(9)));
-    let refused = join(&config, &invitation(&[address]), LIMIT, false).await.unwrap_err();
+    let refused = join(&config, &invitation(&[address]), LIMIT, false, None).await.unwrap_err();
     let again = refused.to_string();
     assert!(again.ends_with("already belongs to node `bob` of cluster `home`"), "{again}");
     let hint = refused.downcast::<CommandRefusal>().unwrap().hint;
     assert!(hint.contains("`scrapd join --again INVITATION`"), "{hint}");
-    let init = async || init(&config, "home".parse().unwrap(), None).await.unwrap_err().to_string();
+    let init = async || {
+        init(&config, "home".parse().unwrap(), None, None).await.err().unwrap().to_string()
+    };
     assert_eq!(init().await, again);
     let _daemon = crate::data_dir::DataDir::lock(&config.data_dir).unwrap();
     assert_eq!(init().await, "this machine already runs as node `bob` of cluster `home`");
@@ -135,20 +137,21 @@ async fn rejected_join_is_not_retried_and_leaves_no_files() {
         _ => Ok(joined(&body)),
     })
     .await;
-    let error = join(&config, &invitation(&[address]), LIMIT, false).await.unwrap_err();
+    let error = join(&config, &invitation(&[address]), LIMIT, false, None).await.unwrap_err();
     assert!(error.to_string().ends_with("rejected node `bob`: there is a node `bob` already"));
     assert!(error.downcast::<CommandRefusal>().unwrap().hint.contains("another `name`"));
     assert_eq!(asked.load(Ordering::SeqCst), 1);
-    join(&config, &invitation(&[address]), LIMIT, false).await.unwrap();
+    join(&config, &invitation(&[address]), LIMIT, false, None).await.unwrap();
 }
 
 #[tokio::test]
 async fn unanswered_request_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let error = join(&config(dir.path()), &invitation(&[closed]), Duration::from_millis(50), false)
-        .await
-        .unwrap_err();
+    let error =
+        join(&config(dir.path()), &invitation(&[closed]), Duration::from_millis(50), false, None)
+            .await
+            .unwrap_err();
     assert!(error.to_string().contains(&format!("last: {closed}: ")), "{error}");
     assert!(!error.to_string().contains("error sending"), "{error}");
     assert_eq!(error.downcast::<CommandRefusal>().unwrap().exit, Exit::Unreachable);
@@ -158,7 +161,8 @@ async fn unanswered_request_times_out() {
 async fn join_fails_immediately_at_a_wrong_port() {
     let dir = tempfile::tempdir().unwrap();
     let address = serve(Router::new()).await;
-    let error = join(&config(dir.path()), &invitation(&[address]), LIMIT, false).await.unwrap_err();
+    let error =
+        join(&config(dir.path()), &invitation(&[address]), LIMIT, false, None).await.unwrap_err();
     assert!(error.to_string().contains(&format!("{address}: it answered 404")), "{error}");
     assert!(error.downcast::<CommandRefusal>().unwrap().hint.contains("another program"));
 }
@@ -230,7 +234,7 @@ async fn join_sends_nothing_to_a_server_of_another_authority() {
         Some(token),
     );
     let limit = Duration::from_secs(30);
-    let error = join(&config(dir.path()), &other.unwrap(), limit, false).await.unwrap_err();
+    let error = join(&config(dir.path()), &other.unwrap(), limit, false, None).await.unwrap_err();
     assert!(
         error.to_string().contains("was not signed by the cluster of the invitation"),
         "{error}"

@@ -83,6 +83,8 @@ function Summary({ node }: { node: Node }) {
         <Facts facts={[
           ['Pool', <Pool node={node} />],
           ['Free storage', pool?.free && size(pool.free)],
+          ['Unlocked by', status.encryption?.sources?.join(', ')],
+          ['Not encrypted', status.encryption?.plain?.map((it) => it.name).join(', ')],
           ['Reserved',
             `${reserved.cpu} of ${count(facts.cpu, 'core')}, ${size(reserved.memory)} of ${size(facts.memory)}`],
           ['Battery', battery && `In use since ${ago(battery.since)}${battery.low ? ', low' : ''}`],

@@ -196,3 +196,36 @@ async fn append_only_server_keeps_all_backups_and_its_absence_is_named() -> anyh
     assert_fails(&cluster, "backup now", "connection refused").await?;
     cluster.end().await
 }
+
+#[tokio::test]
+async fn verification_finds_a_server_that_is_not_append_only() -> anyhow::Result<()> {
+    const ERASABLE: &str = "a compromised node could erase all backups";
+    const DELETES: &str = "its server has let a node delete a test snapshot";
+    let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(1)).await?;
+    let (_server, served) = serve(&mut cluster, folders[0].path()).await?;
+    let plain = directory(&folders[1].path().join("repository"));
+    for (spec, verifies, expected) in [
+        (plain.clone(), false, (true, false)),
+        (format!("{plain}, appendOnly: true"), true, (true, true)),
+        (format!("{plain}, appendOnly: true, protected: true"), false, (false, false)),
+        (format!("{served}, appendOnly: true"), true, (false, false)),
+    ] {
+        apply_target(&cluster, &spec, "").await?;
+        if verifies {
+            let (has_succeeded, output) = try_ctl(&cluster, "target verify disk").await?;
+            assert_eq!(
+                (!has_succeeded, output.contains(DELETES)),
+                (expected.1, expected.1),
+                "{output}"
+            );
+        }
+        let status = try_ctl(&cluster, "status").await?.1;
+        assert_eq!(
+            (status.contains(ERASABLE), status.contains(DELETES)),
+            expected,
+            "{spec}: {status}"
+        );
+    }
+    cluster.end().await
+}

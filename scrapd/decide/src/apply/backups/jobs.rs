@@ -173,8 +173,13 @@ pub(super) fn report(
             maintenance::record_result(change, name, error.as_ref())?;
             None
         }
-        (Task::Verify { part }, JobResult::Verified { damage }) => {
-            verification::record_result(change, name, (id, *part), Ok(damage.as_ref()))?;
+        (Task::Verify { part }, JobResult::Verified { damage, erasable }) => {
+            verification::record_result(
+                change,
+                name,
+                (id, *part),
+                Ok((damage.as_ref(), *erasable)),
+            )?;
             None
         }
         (

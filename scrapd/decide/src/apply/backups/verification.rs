@@ -53,12 +53,13 @@ pub(super) fn report_damage(
     Ok(Outcome::Done)
 }
 
-/// Records the end of a verification: the damage that it has found, or why it could not run.
+/// Records the end of a verification: the damage that it has found and whether the server has deleted its test
+/// snapshot, or why it could not run.
 pub(super) fn record_result(
     change: &mut StateChange<'_>,
     name: &Name,
     (job, part): (u64, Option<u32>),
-    result: Result<Option<&BackupError>, &BackupError>,
+    result: Result<(Option<&BackupError>, bool), &BackupError>,
 ) -> Result<(), Refusal> {
     let at = change.at;
     let target = change.target_mut(name)?;
@@ -72,8 +73,8 @@ pub(super) fn record_result(
     let disk = target.disk_name().cloned();
     let Some(results) = results(target, disk.as_ref()) else { return Ok(()) };
     match result {
-        Ok(damage) => {
-            (results.at, results.failure) = (Some(at), None);
+        Ok((damage, erasable)) => {
+            (results.at, results.failure, results.erasable) = (Some(at), None, erasable);
             results.parts = results.parts.wrapping_add(u32::from(part.is_some()));
             if damage.is_some() || part.is_none() {
                 record_damage(change, name, damage)?;

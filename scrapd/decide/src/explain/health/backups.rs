@@ -33,7 +33,8 @@ fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatu
     // No job corrects the problems of a series that no policy names.
     let active = series.filter(|_| policy.is_some());
     let is_rehearsal = origin(cluster).is_some_and(|it| it.relation == Relation::Rehearsal);
-    let limit = policy.filter(|_| !is_rehearsal).map(|policy| backup_alert_after(policy, target));
+    let expects_backups = !is_rehearsal && target.spec.password.is_none();
+    let limit = policy.filter(|_| expects_backups).map(|policy| backup_alert_after(policy, target));
     // The age of a backup from the future is unknown.
     let is_overdue = |(last, limit)| now.since(last).max(Timestamp::since(last, now)) > limit;
     let recorded_name = || series.map(|series| &series.record.definition.name);
@@ -61,10 +62,14 @@ fn node_with_target<'a>(cluster: &'a Cluster, target: &TargetState) -> Option<&'
     cluster.members().find(|node| Some(node.id) == target.on_disk_of).map(|node| &node.name)
 }
 
+pub(super) fn is_in_a_policy(cluster: &Cluster, target: &Name) -> bool {
+    let mut policies = cluster.policies.values().filter_map(|it| it.policy.backup.as_ref());
+    policies.any(|it| it.targets.contains(target))
+}
+
 /// Describes why a target protects less than it seems to.
 fn target_notices(cluster: &Cluster, name: &Name, target: &TargetState) -> Vec<Finding> {
-    let mut policies = cluster.policies.values().filter_map(|it| it.policy.backup.as_ref());
-    let is_used = target.spec.read_only || policies.any(|it| it.targets.contains(name));
+    let is_used = target.spec.read_only || is_in_a_policy(cluster, name);
     let unused = (!is_used).then(|| {
         let text = format!("no policy uses target {name}, so it gets no backups");
         about_target(FindingCode::TargetUnused, name, &[], text)

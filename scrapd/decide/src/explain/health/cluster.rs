@@ -115,7 +115,8 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     if input.raft.leader.is_none() {
         let text = "this node has no contact with a leader: it accepts no changes, and the state of the grains is unknown; if more than half of the voters are lost for good, follow docs/reference/the-majority-is-gone.md";
         reasons.push(about_cluster(FindingCode::NoLeader, text.to_owned()));
-        for (node, address) in &input.raft.unreachable {
+        let unreachable = input.raft.unreachable.iter();
+        for (node, address) in unreachable.filter(|(node, _)| !input.raft.locked.contains(node)) {
             let name = input.node_label(*node);
             let text = format!("node {name} does not answer at {address}");
             reasons.push(about_node(FindingCode::NodeUnreachable, name, text));
@@ -129,7 +130,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         let about = subjects("nodes", unanswered);
         reasons.push(Finding::new(FindingCode::AwaitingReports, about, text));
     }
-    reasons.extend(super::battery::reasons(input));
+    reasons.extend(super::encryption::reasons(input).chain(super::battery::reasons(input)));
     for (owner, lost) in lost_by_owner(grains) {
         reasons.push(unavailable_owner(input, owner, &lost));
     }
@@ -159,6 +160,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         reasons.extend(memory_warning(input, grain).map(|text| about_grain(code, grain, text)));
     }
     reasons.extend(arm::reasons(input).into_iter().chain(backups::reasons(input)));
+    reasons.extend(super::protection::reasons(input.cluster));
     let at_risk = |text| about_cluster(FindingCode::QuorumAtRisk, text);
     reasons.extend(quorum_warning(input).map(at_risk));
     reasons.extend(unprotected_grains(input, grains));

@@ -41,6 +41,8 @@ pub struct RaftStatus {
     pub voters: BTreeSet<NodeId>,
     /// The nodes that do not answer while there is no leader, with their addresses.
     pub unreachable: BTreeMap<NodeId, String>,
+    /// The nodes that have refused the last call of this node because they lack their disk keys.
+    pub locked: BTreeSet<NodeId>,
 }
 
 /// Sorts blocked work by subject, so that it can be searched. Of one subject, stuck work comes first.

@@ -54,6 +54,7 @@ pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
 pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let all = [
         super::disks::notices(input),
+        super::encryption::notices(input),
         super::space::notices(input),
         zones::notices(input),
         maintenance::notices(input),
@@ -61,6 +62,7 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         super::shared::notices(input),
         child_datasets::notices(input),
         super::backups::notices(input),
+        super::protection::notices(input.cluster),
         super::notifiers::notices(input),
         super::routes::notices(input),
         super::git::notices(input),

@@ -19,6 +19,7 @@ use crate::leader::plan::{BlockedReason, Subject};
 mod budget;
 mod copies;
 mod disks;
+mod encryption;
 mod hosts;
 mod labels;
 mod limits;

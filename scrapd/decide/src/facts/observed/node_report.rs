@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::{BootId, Epoch, GrainId};
-use scrap_schema::node::{DiskFacts, GrainReport, NodeUsage, PoolFacts, Renewal};
+use scrap_schema::node::{DiskFacts, GrainReport, NodeEncryption, NodeUsage, PoolFacts, Renewal};
 use scrap_schema::time::{BootTime, Now, Timestamp};
 
 /// The newest report of a node.
@@ -25,6 +25,8 @@ pub struct NodeReport {
     pub pool: Option<PoolFacts>,
     /// Its disks.
     pub disks: Vec<DiskFacts>,
+    /// `None`: it has no disk key.
+    pub encryption: Option<NodeEncryption>,
     /// Problems with the network of its grains.
     pub network: Vec<String>,
     /// Why it cannot start grains. `None`: its runtime can.
@@ -56,6 +58,7 @@ impl NodeReport {
             usage: renewal.usage,
             pool: renewal.pool.clone(),
             disks: Vec::new(),
+            encryption: renewal.encryption.clone(),
             network: renewal.network.clone(),
             runtime: renewal.runtime.clone(),
             apps: renewal.apps.clone(),

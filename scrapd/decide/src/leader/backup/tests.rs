@@ -178,7 +178,7 @@ impl World {
             }
             (Task::Verify { part }, _) => {
                 let word = if part.is_some() { "verify a part" } else { "verify" };
-                (word, JobResult::Verified { damage: self.damage.clone() })
+                (word, JobResult::Verified { damage: self.damage.clone(), erasable: false })
             }
             (Task::Test { .. }, _) => return None,
         };

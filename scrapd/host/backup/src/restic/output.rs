@@ -79,6 +79,16 @@ pub(super) fn snapshots(json: &str) -> Result<Vec<Stored>> {
     Ok(all.into_iter().flatten().filter_map(stored).collect())
 }
 
+/// Returns the ids in the output of `restic snapshots --json`.
+pub(super) fn ids(json: &str) -> Result<Vec<String>> {
+    #[derive(Deserialize)]
+    struct Snapshot {
+        id: String,
+    }
+    let all: Option<Vec<Snapshot>> = parse(json)?;
+    Ok(all.into_iter().flatten().map(|snapshot| snapshot.id).collect())
+}
+
 /// The last line of `restic backup --json`.
 #[derive(Deserialize)]
 pub(super) struct Summary {

@@ -139,7 +139,7 @@ pub enum Cause {
     },
     /// The storage is encrypted and its key is not loaded, for example after a reboot. The data is complete.
     #[error(
-        "the encryption key of {dataset} is not loaded: run `zfs load-key {key_of}` on this node"
+        "the encryption key of {dataset} is not loaded: run `zfs load-key {key_of}` on this node, or `scrapd unlock` if SCRAP has encrypted it"
     )]
     KeyNotLoaded {
         /// The dataset that cannot be used.

@@ -170,6 +170,13 @@ impl ZfsCommand {
         self.retry_while_busy(|| self.run(&self.zfs, &arguments)).await
     }
 
+    /// Runs a command of `zfs` that reads a key or a passphrase from stdin.
+    pub(super) async fn with_key(&self, arguments: &[&str], key: &str) -> Result<()> {
+        let mut command = self.start_input_stream(arguments)?;
+        command.write(format!("{key}\n").as_bytes()).await?;
+        command.end().await
+    }
+
     /// Returns the value of one property.
     pub(super) async fn get(&self, property: &str, name: &str) -> Result<String> {
         Ok(self.zfs(&["get", "-Hp", "-o", "value", property, name]).await?.trim().to_owned())

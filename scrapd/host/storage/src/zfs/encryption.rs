@@ -1,6 +1,6 @@
 //! Native encryption of datasets: detects whether a dataset is encrypted, and whether its key is loaded. After a reboot
 //! an operator may have to load the key first. Until then the pool is online, but no dataset can be mounted or received
-//! into. Never loads or unloads a key.
+//! into. `encrypted_root` loads the keys that SCRAP has created.
 //!
 //! Some versions of OpenZFS cannot send reliably from encrypted datasets. The node then reports a warning.
 

@@ -84,7 +84,7 @@ impl ZfsStore {
         match all.lines().find_map(|line| line.strip_prefix("keystatus\t")) {
             Some("available") => Ok(Encryption::On),
             Some("unavailable") => {
-                self.with_password(&["load-key", "-L", "prompt", &self.root], password).await?;
+                self.tools.with_key(&["load-key", "-L", "prompt", &self.root], password).await?;
                 Ok(Encryption::On)
             }
             Some(_) | None => Ok(Encryption::Off),
@@ -98,18 +98,12 @@ impl ZfsStore {
             return self.tools.zfs(&arguments).await.map(|_| Encryption::Off);
         }
         arguments.extend(["-o", "encryption=on", "-o", "keyformat=passphrase", &self.root]);
-        match self.with_password(&arguments, password).await {
+        match self.tools.with_key(&arguments, password).await {
             Err(Cause::Program { message, .. }) if message.contains("ncryption") => {
                 Ok(Encryption::Off)
             }
             created => created.map(|()| Encryption::On),
         }
-    }
-
-    async fn with_password(&self, arguments: &[&str], password: &str) -> Result<()> {
-        let mut command = self.tools.start_input_stream(arguments)?;
-        command.write(format!("{password}\n").as_bytes()).await?;
-        command.end().await
     }
 
     /// Exports a removable pool, or unloads the key on another machine.

@@ -218,6 +218,7 @@ impl Fixture {
             usage: NodeUsage { cpu: MilliCpu(100), memory: Bytes(1 << 30), disk: Bytes(1 << 30) },
             pool: None,
             disks: None,
+            encryption: None,
             network: Vec::new(),
             runtime: None,
             limits: None,

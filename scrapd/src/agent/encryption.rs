@@ -1,0 +1,62 @@
+//! Reports what unlocks an encrypted node and which of its data is not encrypted. Copies the recovery slot to the pool.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use scrap_host::os::clock;
+use scrap_host::storage::any::AnyDatasets;
+use scrap_host::storage::zfs::RootState;
+use scrap_schema::node::{NodeEncryption, PlainData, PlainKind};
+use tokio_util::sync::CancellationToken;
+
+use crate::local::LocalNode;
+use crate::logging::{BoxError, chain};
+use crate::trust::KeySlots;
+
+const PAUSE: Duration = Duration::from_secs(60);
+/// The pause until the node has its recovery slot.
+const SHORT_PAUSE: Duration = Duration::from_secs(2);
+/// The name of the recovery slot among the sources.
+const RECOVERY_KEY: &str = "recovery key";
+
+/// Runs until `shutdown` is cancelled. Returns at once on a node without a disk key.
+pub(super) async fn watch(local: Arc<LocalNode>, shutdown: CancellationToken) {
+    if local.certificates.files.disk_key().is_none() {
+        return;
+    }
+    while let Some(result) = shutdown.run_until_cancelled(inspect(&local)).await {
+        let lacks_slot = |it: &NodeEncryption| !it.sources.iter().any(|it| it == RECOVERY_KEY);
+        let pause = if result.as_ref().is_ok_and(lacks_slot) { SHORT_PAUSE } else { PAUSE };
+        match result {
+            Ok(found) => local.agent.with(|state| state.encryption = Some(found)),
+            Err(error) => {
+                tracing::warn!(error = chain(&*error), "cannot check the encryption of this node")
+            }
+        }
+        shutdown.run_until_cancelled(clock::sleep_aligned(pause)).await;
+    }
+}
+
+async fn inspect(local: &LocalNode) -> Result<NodeEncryption, BoxError> {
+    let files = &local.certificates.files;
+    let (slots, slot) = (KeySlots::find(files.folder())?, files.recovery_slot()?);
+    let sources = slots.iter().flat_map(KeySlots::sources).map(ToString::to_string);
+    let sources = sources.chain(slot.as_ref().map(|_| RECOVERY_KEY.to_owned())).collect();
+    let plain = match &local.host.datasets {
+        AnyDatasets::Zfs(zfs) => {
+            let root = zfs.root();
+            if let RootState::Encrypted { recovery } = root.state().await?
+                && let Some(slot) = slot.filter(|slot| *slot != recovery)
+            {
+                root.set_recovery(&slot).await?;
+            }
+            root.plain_datasets().await?
+        }
+        AnyDatasets::Dir(_) => {
+            let name = files.folder().join("pool").display().to_string();
+            vec![PlainData { kind: PlainKind::Directories, name }]
+        }
+        AnyDatasets::Mem(_) => Vec::new(),
+    };
+    Ok(NodeEncryption { sources, plain })
+}
