@@ -140,6 +140,7 @@ test-real: ## As root: install the package in virtual machines with OpenZFS, and
 	@tests/vm/first-steps household
 	@tests/vm/upgrade
 	@tests/vm/disks
+	@tests/vm/encryption
 
 test-arm: ## As root: run the packages in a cluster of virtual x86 and ARM machines
 	@$(SUBMAKE) packages ARCHES='amd64 arm64'
