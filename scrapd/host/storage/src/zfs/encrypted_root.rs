@@ -114,7 +114,7 @@ impl EncryptedRoot {
         let kept = replaced
             .iter()
             .flatten()
-            .filter(|(name, it)| it.is_local && !name.contains("reservation"));
+            .filter(|(name, it)| it.is_local && !it.is_computed && !name.contains("reservation"));
         let mut all = BTreeMap::from([("compression", "lz4")]);
         all.extend(kept.map(|(name, it)| (name.as_str(), it.value.as_str())));
         all.extend([("canmount", "off"), ("mountpoint", "none"), (RECOVERY, PENDING)]);
