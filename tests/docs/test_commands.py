@@ -32,7 +32,19 @@ PLACEHOLDER = re.compile(r"\b[A-Z][A-Z_]*\b|…")
 OPTIONAL, EXPANDED = re.compile(r'\$\{\w+:\+.*\}|"\$@"'), re.compile(r"\$\w+|\$\([^)]*\)")
 ID = "01k2x4f7m8n9p0q1r2s3t4v5w6"
 # For placeholders. The next one is tried if the program rejects a value.
-VALUES = ("web", ID, f"{ID}.1@ada", "10m", "80", "viewer", "192.0.2.1", "1GiB", "a.org", "online", "tpm")
+VALUES = (
+    "web",
+    ID,
+    f"{ID}.1@ada",
+    "10m",
+    "80",
+    "viewer",
+    "192.0.2.1",
+    "1GiB",
+    "a.org",
+    "online",
+    "tpm",
+)
 # In a sentence, a command or an option can stand without its arguments.
 INCOMPLETE = re.compile("a value is required|were not provided|requires a subcommand|\\nCommands:")
 
