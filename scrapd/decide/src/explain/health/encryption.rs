@@ -56,7 +56,6 @@ fn without_disk_key(node: &Node) -> (String, String) {
 
 /// Returns the end of a sentence about the node, and a hint.
 fn describe(PlainData { kind, name }: &PlainData) -> (String, String) {
-    let pool = name.split('/').next().unwrap_or(name);
     let (what, hint) = match kind {
         PlainKind::Directories => (
             "its grains and copies",
@@ -65,11 +64,10 @@ fn describe(PlainData { kind, name }: &PlainData) -> (String, String) {
         PlainKind::Unconverted => {
             ("its grains and copies", format!("repeat `scrapd encrypt` there: {GUIDE}"))
         }
-        // ZFS frees the last blocks some seconds later.
         PlainKind::Replaced => (
             "the copies from before its encryption",
             format!(
-                "when the cluster is healthy, run there: `zfs destroy -r {name} && zpool wait -t free {pool} && sleep 20 && zpool initialize {pool}`"
+                "when the cluster is healthy, run `zfs destroy -r {name}` there. The data stays readable until you overwrite the disks: docs/encryption.md#erase-the-old-data"
             ),
         ),
         PlainKind::Adopted => (
