@@ -79,7 +79,7 @@ pub use lease::{ArmBody, DisarmBody, DisarmedView, LeaseView, TimingBody};
 pub use login::{LOGIN_PREFIX, LoginBody, LoginCompletion, LoginStarted, LoginView, is_login};
 pub use logs::ServiceFilter;
 pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
-pub use nodes::{NodeState, NodeStatus, NodeView};
+pub use nodes::{NodeState, NodeStatus, NodeView, VolumePoolView};
 pub use power::{PowerBody, WakeBody, WakeView};
 pub use prepare::{PrepareBody, PreparedSecret, PreparedView};
 pub use quorum::{MemberView, QuorumView};

@@ -83,6 +83,7 @@ features! {
         GroupBackups: "backups of a grain and its volumes from one moment",
         ChildVolumes: "copies and backups of the children of an adopted dataset",
         ProtectedTargets: "`protected` and `password` of targets, and the test of append-only servers",
+        VolumePools: "`pool` of volumes",
     }
 }
 

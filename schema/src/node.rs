@@ -32,7 +32,9 @@ pub use disks::{DiskFacts, DiskHealth, MemberRole, PoolMember, Smart};
 pub use encryption::{NodeEncryption, PlainData, PlainKind};
 pub use migration_facts::MigrationFacts;
 pub use offer::{DeviceKind, NodeDevice, NodeOffer};
-pub use pool::{POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState};
+pub use pool::{
+    POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState, VolumePool, VolumePools,
+};
 pub use power::{Battery, MacAddress, PowerSupply};
 pub use restart::NodeRestart;
 pub use streams::StreamRates;
@@ -234,6 +236,9 @@ pub struct Renewal {
     /// State of the storage. `None` before the first check.
     #[serde(default)]
     pub pool: Option<PoolFacts>,
+    /// The other pools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: VolumePools,
     /// The disks. `None`: they have not changed, or the version of the node does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disks: Option<Vec<DiskFacts>>,

@@ -141,6 +141,9 @@ pub struct GrainSpec {
     /// Whether the grain should run.
     #[serde(default = "default_running")]
     pub running: bool,
+    /// Only for a volume: the pool that it prefers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
     /// Only for a volume, which the API also shows as a grain of the template `VOLUME`: its dataset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<Adoption>,

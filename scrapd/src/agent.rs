@@ -29,6 +29,7 @@ mod health;
 mod measure;
 mod memory_pressure;
 pub(crate) mod outages;
+mod pools;
 mod probes;
 mod renew;
 mod report;
@@ -61,7 +62,10 @@ use crate::local::agent_state::update::Update;
 use crate::local::datasets::scan_datasets;
 use crate::local::{Host, LocalNode, grain_network};
 use crate::logging::{BoxError, chain};
-use actions::{plan, run_action, sleep_past_next_renewal, sleep_until_next_round, take_snapshots};
+use actions::{
+    plan, run_action, sleep_past_next_renewal, sleep_until_next_round, split_by_pool,
+    take_snapshots,
+};
 use measure::{list_runs, measure};
 
 pub(crate) use child_datasets::refresh_child_datasets;
@@ -87,7 +91,8 @@ const LAST_ACTIONS: Duration = Duration::from_secs(5);
 /// # Errors
 /// Returns an error if a backend fails.
 pub async fn scan_host(host: &Host, agent: &Handle) -> Result<(), BoxError> {
-    let mut updates = scan_datasets(host).await?;
+    let mut updates = pools::open(host).await;
+    updates.extend(scan_datasets(host).await?);
     let listing = host.runtime.list().await?;
     for error in &listing.unclear {
         warn!(error = chain(error), "cannot determine whether a grain is running");
@@ -136,7 +141,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
         let (requests, others) = execute::split_snapshots(plan(&local, now, |_| true));
         // Before the actions start: the guard must not consider the lease expired while a grain starts under it.
         guard::send_deadline(&local, &mut sent_deadline);
-        if !requests.is_empty() {
+        for requests in split_by_pool(&local, requests).into_iter().filter(|it| !it.is_empty()) {
             works.spawn(take_snapshots(local.clone(), requests));
         }
         for action in others {
@@ -185,6 +190,7 @@ fn start_loops(
     tasks.spawn(gates::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(storage_scan::scan_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(measure::watch_space(local.clone(), shutdown.clone()));
+    tasks.spawn(pools::watch(local.clone(), shutdown.clone()));
     tasks.spawn(disks::watch(local.clone(), shutdown.clone()));
     tasks.spawn(encryption::watch(local.clone(), shutdown.clone()));
     tasks.spawn(memory_pressure::watch(local.clone(), shutdown.clone()));

@@ -93,6 +93,12 @@ impl Config {
         self.host.zfs.as_ref().filter(|_| self.role != NodeRole::Witness).map(|zfs| &*zfs.dataset)
     }
 
+    /// Returns this dataset, and those of the pools for volumes.
+    pub fn root_datasets(&self) -> impl Iterator<Item = &str> {
+        let zfs = self.host.zfs.iter().filter(|_| self.role != NodeRole::Witness);
+        zfs.flat_map(|zfs| [&zfs.dataset].into_iter().chain(zfs.pools.values())).map(String::as_str)
+    }
+
     /// Returns what these settings require of the machine.
     #[must_use]
     pub fn host_needs(&self, is_encrypted: bool) -> HostNeeds {

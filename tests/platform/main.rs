@@ -30,6 +30,7 @@ mod limits;
 mod move_in;
 mod names;
 mod planted;
+mod pools;
 mod share;
 mod shared;
 mod stacks;

@@ -43,6 +43,19 @@ pub enum NodeState {
     ShutDown,
 }
 
+/// A pool of a node that stores only volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct VolumePoolView {
+    /// Its name under `[pools]` in the configuration of the node.
+    pub name: Name,
+    /// The dataset that contains those of SCRAP.
+    pub dataset: String,
+    /// Its state.
+    pub storage: PoolFacts,
+    /// The volumes that it stores, including copies.
+    pub volumes: Vec<Name>,
+}
+
 /// Present state of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -62,7 +75,10 @@ pub struct NodeStatus {
     /// State of the storage. Absent if the leader has no report of the node yet.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub pool: Option<PoolFacts>,
-    /// The disks of the pool and of the system. Only nodes with ZFS report them.
+    /// The pools that the node has for volumes, besides the one in `pool`.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub pools: Vec<VolumePoolView>,
+    /// The disks of the pools and of the system. Only nodes with ZFS report them.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub disks: Vec<DiskFacts>,
     /// Its encryption at rest. Absent if the node has no disk key, or the leader has no report of it yet.

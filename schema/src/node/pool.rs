@@ -1,7 +1,10 @@
 //! The state of the storage of a node.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
+use crate::id::{GrainId, Name};
 use crate::time::Timestamp;
 use crate::unit::Bytes;
 
@@ -43,6 +46,12 @@ impl PoolState {
             Self::ReadOnly | Self::Suspended | Self::Faulted => false,
         }
     }
+
+    /// Returns whether the storage cannot even be read.
+    #[must_use]
+    pub fn has_failed(self) -> bool {
+        !self.takes_writes() && self != Self::ReadOnly
+    }
 }
 
 crate::text::display_as_serialized!(PoolState);
@@ -71,6 +80,20 @@ pub struct PoolFacts {
     /// Description of the problem, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
+}
+
+/// The pools that a node has besides its main one, by their names in its configuration.
+pub type VolumePools = BTreeMap<Name, VolumePool>;
+
+/// A pool that stores only volumes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumePool {
+    /// The dataset that contains those of SCRAP.
+    pub dataset: String,
+    /// Its state.
+    pub storage: PoolFacts,
+    /// The volumes whose data on this node is in it, also while it is not available.
+    pub volumes: BTreeSet<GrainId>,
 }
 
 /// Usage in per cent above which a pool gets no new data. In a full pool, not even deletions are possible.

@@ -50,6 +50,10 @@ impl Validate for GrainSpec {
         if self.is_volume() || self.adopt.is_some() {
             return self.stored_volume(faults);
         }
+        if self.pool.is_some() {
+            let hint = "remove it, and mount a volume that has this `pool`";
+            faults.add_with_hint("/pool", "a grain is always in the main pool of its node", hint);
+        }
         self.program(faults);
         faults.part_with("/env", |faults| environment(&self.env, faults));
         let twice = self.secrets.iter().take(SECRETS_MAX).enumerate();

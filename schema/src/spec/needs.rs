@@ -61,7 +61,7 @@ macro_rules! needs {
 }
 
 needs! {
-    GrainSpec { template, command, env, secrets, policy, running, adopt }
+    GrainSpec { template, command, env, secrets, policy, running, pool, adopt }
         uses(
             app, resources, volumes, devices, network, second_network, ingress, egress, proxy, health, backup,
             placement, stop
@@ -69,9 +69,10 @@ needs! {
         => {
             SecondNetwork if second_network.is_some(),
             Volumes if *template == Template::Volume,
+            VolumePools if pool.is_some(),
             AutoSizes if app.is_some() && [resources.cpu.0, resources.memory.0, resources.disk.0].contains(&0)
         };
-    VolumeSpec { size, policy, adopt } uses(placement) => { Volumes if true };
+    VolumeSpec { size, policy, pool, adopt } uses(placement) => { Volumes if true, VolumePools if pool.is_some() };
     VolumeMount { name, directory, path, read_only, user, group } => { Volumes if true };
     GrainDevice { source, path, optional } => { Devices if true };
     App { secret, pull_secret, architecture, subnet } uses(services, other_architectures, networks, incoming)

@@ -22,6 +22,10 @@ pub struct VolumeSpec {
     /// Requirements and preferences for its node.
     #[serde(default, skip_serializing_if = "Placement::is_empty")]
     pub placement: Placement,
+    /// Name of a pool under `[pools]` in the configuration of nodes. A node without it uses its main pool. Data that a
+    /// node already has stays in its pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Name>,
     /// An existing ZFS dataset that becomes the volume. Only an admin can set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<Adoption>,
@@ -33,7 +37,7 @@ pub struct VolumeSpec {
 pub struct Adoption {
     /// The node that has the dataset.
     pub node: Name,
-    /// Name of the dataset, such as `tank/photos`. It must be in the pool that the node uses for grains.
+    /// Name of the dataset, such as `tank/photos`. It must be in one of the pools that SCRAP uses on the node.
     pub dataset: String,
 }
 
@@ -131,7 +135,7 @@ impl GrainSpec {
 }
 
 impl From<VolumeSpec> for GrainSpec {
-    fn from(VolumeSpec { size, policy, placement, adopt }: VolumeSpec) -> Self {
+    fn from(VolumeSpec { size, policy, placement, pool, adopt }: VolumeSpec) -> Self {
         let (cpu, memory, disk) = (MilliCpu(0), Bytes(0), size.unwrap_or_default());
         Self {
             template: Template::Volume,
@@ -153,6 +157,7 @@ impl From<VolumeSpec> for GrainSpec {
             placement,
             stop: Stop::default(),
             running: false,
+            pool,
             adopt,
         }
     }
@@ -164,6 +169,7 @@ impl From<&GrainSpec> for VolumeSpec {
             size: Some(spec.resources.disk).filter(|size| size.0 > 0),
             policy: spec.policy.clone(),
             placement: spec.placement.clone(),
+            pool: spec.pool.clone(),
             adopt: spec.adopt.clone(),
         }
     }

@@ -51,6 +51,9 @@ pub(crate) struct NewVolumeArgs {
     /// Policy for copies, failover, snapshots and backups
     #[arg(long, value_name = "POLICY", add = complete::name(names::POLICY))]
     pub(crate) policy: Option<Name>,
+    /// Pool that nodes store it in, such as a large hard disk; `node info` lists the pools
+    #[arg(long, value_name = "POOL")]
+    pub(crate) pool: Option<Name>,
     /// Label; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) label: Vec<(String, String)>,

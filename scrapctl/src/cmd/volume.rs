@@ -1,9 +1,9 @@
 //! Implements the `volume` commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use scrap_schema::api::{DryRun, GrainView, NodeView, OperationView, VolumeView};
+use scrap_schema::api::{DryRun, GrainView, NodeView, OperationView, VolumePoolView, VolumeView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::API_VERSION;
 use scrap_schema::spec::Adoption;
@@ -14,7 +14,7 @@ use super::{Ctx, grain, operation, removal, show};
 use crate::cli::{LsArgs, NewVolumeArgs, VolumeAdoptArgs, VolumeCommand, VolumeReleaseArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
-use crate::render::text::clean;
+use crate::render::text::{clean, join_names};
 use crate::render::{grains, volumes};
 
 /// Time limit for a release. The node that answers waits a minute for the rename.
@@ -66,8 +66,13 @@ async fn create(
     adopt: Option<Adoption>,
     args: NewVolumeArgs,
 ) -> Result<()> {
-    let spec =
-        [("size", json!(args.size)), ("policy", json!(args.policy)), ("adopt", json!(adopt))];
+    let pool = choose_pool(ctx, args.pool, adopt.as_ref()).await?;
+    let spec = [
+        ("size", json!(args.size)),
+        ("policy", json!(args.policy)),
+        ("pool", json!(pool)),
+        ("adopt", json!(adopt)),
+    ];
     let spec: BTreeMap<_, _> = spec.into_iter().filter(|(_, value)| !value.is_null()).collect();
     let metadata = json!({"name": name, "labels": BTreeMap::from_iter(args.label)});
     let manifest =
@@ -77,6 +82,36 @@ async fn create(
         args.policy.iter().map(|it| (POLICY, it)).chain(adopt.iter().map(|it| (NODE, &it.node)));
     let begun: OperationView = ctx.with_name_hint(begun, &names.collect::<Vec<_>>()).await?;
     operation::finish(ctx, vec![begun], args.wait).await
+}
+
+/// Checks the name of a pool, because data does not change its pool later. The copies of an adopted dataset prefer the
+/// pool that it is in.
+async fn choose_pool(
+    ctx: &Ctx,
+    pool: Option<Name>,
+    adopt: Option<&Adoption>,
+) -> Result<Option<Name>> {
+    if pool.is_none() && adopt.is_none() {
+        return Ok(None);
+    }
+    let nodes: Vec<NodeView> = ctx.client.get(&["nodes"]).await?;
+    let mut pools =
+        nodes.iter().flat_map(|node| node.status.pools.iter().map(move |it| (node, it)));
+    let Some(pool) = pool else {
+        let is_in = |adopt: &Adoption, (node, pool): &(&NodeView, &VolumePoolView)| {
+            node.metadata.name == adopt.node
+                && pool.dataset.split('/').next() == adopt.dataset.split('/').next()
+        };
+        let found = adopt.and_then(|adopt| pools.find(|it| is_in(adopt, it)));
+        return Ok(found.map(|(_, pool)| pool.name.clone()));
+    };
+    let known = BTreeSet::from_iter(pools.map(|(_, it)| &it.name));
+    let hint = match known.is_empty() {
+        _ if known.contains(&pool) => return Ok(Some(pool)),
+        true => "add it under `[pools]` in the configuration of a node: docs/pools.md".to_owned(),
+        false => format!("use one of: {}", join_names(known)),
+    };
+    Err(CommandFailure::usage_with_hint(format!("no node has a pool `{pool}`"), hint))
 }
 
 async fn adopt(

@@ -1,6 +1,6 @@
 //! Formats nodes as a table and with all details.
 
-use scrap_schema::api::{FenceTest, NodeState, NodeView};
+use scrap_schema::api::{FenceTest, NodeState, NodeStatus, NodeView};
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::node::{DiskFacts, DiskHealth, NodeRole, PoolFacts, PoolState};
 
@@ -195,15 +195,7 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     field("memory", &line(memory, facts.memory.rounded(), reserved.memory.rounded()));
     let disk = used.map(|used| used.disk.rounded());
     field("disk", &line(disk, facts.disk.rounded(), reserved.disk.rounded()));
-    if let Some(pool) = &status.pool {
-        field("storage", &storage(pool, clock, theme));
-    }
-    let lines = status.disks.iter().flat_map(|disk| disk_lines(disk, clock, theme));
-    lines.enumerate().for_each(|(at, line)| field(if at == 0 { "disks" } else { "" }, &line));
-    if let Some(encryption) = &status.encryption {
-        field("unlocked by", &clean(&encryption.sources.join(", ")));
-        encryption.plain.iter().for_each(|plain| field("unencrypted", &clean(&plain.name)));
-    }
+    storage_fields(status, clock, theme, &mut field);
     field("runs", &names(&Vec::from_iter(&facts.runtimes), theme));
     let network = facts.network.as_deref().map(clean);
     field("uplink", network.as_deref().unwrap_or(theme.dash()));
@@ -217,6 +209,30 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     shared_fields(node, theme, &mut field);
     field("copies of", &names(&status.copies, theme));
     text
+}
+
+/// Adds the pools, the disks and the encryption.
+fn storage_fields(
+    status: &NodeStatus,
+    clock: &LocalClock,
+    theme: Theme,
+    field: &mut impl FnMut(&str, &str),
+) {
+    if let Some(pool) = &status.pool {
+        field("storage", &storage(pool, clock, theme));
+    }
+    for pool in &status.pools {
+        let (name, dataset, volumes) =
+            (&pool.name, clean(&pool.dataset), names(&pool.volumes, theme));
+        field("pool", &format!("{name} ({dataset}): {}", storage(&pool.storage, clock, theme)));
+        field("", &format!("stores {volumes}"));
+    }
+    let lines = status.disks.iter().flat_map(|disk| disk_lines(disk, clock, theme));
+    lines.enumerate().for_each(|(at, line)| field(if at == 0 { "disks" } else { "" }, &line));
+    if let Some(encryption) = &status.encryption {
+        field("unlocked by", &clean(&encryption.sources.join(", ")));
+        encryption.plain.iter().for_each(|plain| field("unencrypted", &clean(&plain.name)));
+    }
 }
 
 /// Returns the response of the device that can cut the power of a node.

@@ -64,6 +64,7 @@ pub(super) fn shared_facts(
     field: &mut impl FnMut(&str, &str),
     GrainView { spec, status, .. }: &GrainView,
 ) {
+    spec.pool.iter().for_each(|pool| field("prefers pool", pool.as_str()));
     if let Some(adopt) = &spec.adopt {
         field("adopted", &format!("dataset {} of node {}", clean(&adopt.dataset), adopt.node));
     }

@@ -230,6 +230,7 @@ pub(crate) fn node(of: &str) -> NodeView {
         pool: None,
         disks: Vec::new(),
         encryption: None,
+        pools: Vec::new(),
         reserved: GrainUsage {
             cpu: MilliCpu(500),
             memory: Bytes(256 * MIB),
@@ -382,6 +383,7 @@ fn grain_spec() -> GrainSpec {
         volumes: Vec::new(),
         devices: Vec::new(),
         adopt: None,
+        pool: None,
         backup: None,
         template: Template::Process,
         app: None,

@@ -9,3 +9,4 @@ pub mod freshness;
 pub(crate) mod host;
 pub mod host_alerts;
 pub mod observed;
+pub(crate) mod pools;

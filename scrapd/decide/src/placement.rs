@@ -14,7 +14,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::spec::{Amounts, GrainSpec, Labels, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -135,21 +135,34 @@ impl Ranking {
 }
 
 /// The resources of a node that are reserved by its grains and copies.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// Memory of the grains that it owns or is about to own.
     pub memory: Bytes,
     /// Processor time of the same grains.
     pub cpu: MilliCpu,
-    /// Disk space of the grains that it owns, is about to own, or keeps copies of.
+    /// Space in its main pool for the grains that it owns, is about to own, or keeps copies of.
     pub disk: Bytes,
+    /// The same for its other pools.
+    pools: BTreeMap<Name, Bytes>,
     /// Number of grains that it owns or is about to own.
     pub grains: u64,
 }
 
+impl NodeLoad {
+    fn reserve_disk(&mut self, pool: Option<&Name>, size: Bytes) {
+        let disk = pool.map_or(&mut self.disk, |name| self.pools.entry(name.clone()).or_default());
+        disk.0 = disk.0.saturating_add(size.0);
+    }
+}
+
 /// Returns the load of every node, without that of one grain.
 #[must_use]
-pub fn loads(cluster: &Cluster, without: Option<GrainId>) -> BTreeMap<NodeId, NodeLoad> {
+pub fn loads(
+    cluster: &Cluster,
+    observed: &Observed,
+    without: Option<GrainId>,
+) -> BTreeMap<NodeId, NodeLoad> {
     let mut loads: BTreeMap<NodeId, NodeLoad> = BTreeMap::new();
     for grain in cluster.grains.values().filter(|grain| Some(grain.id) != without) {
         let resources = grain.reserved();
@@ -163,8 +176,8 @@ pub fn loads(cluster: &Cluster, without: Option<GrainId>) -> BTreeMap<NodeId, No
             }
         }
         for node in grain.owner.into_iter().chain(grain.each_receiver()) {
-            let load = loads.entry(node).or_default();
-            load.disk = Bytes(load.disk.0.saturating_add(resources.disk.0));
+            let pool = grain.is_volume().then(|| observed.volume_pool(node, grain)).flatten();
+            loads.entry(node).or_default().reserve_disk(pool, resources.disk);
         }
     }
     loads
@@ -250,7 +263,7 @@ fn unfit_reasons(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> V
 /// Checks the storage. If it is not writable, it takes no grain and no copy. If it is full, it takes only grains whose
 /// data it already has.
 fn storage_refusal(wanted: PlacementRequest<'_>, candidate: &NodeCandidate<'_>) -> Option<Unfit> {
-    let pool = candidate.report.and_then(|report| report.pool.as_ref())?;
+    let pool = candidate.report?.pool_of(wanted.grain.map(|it| it.id), wanted.spec)?;
     if !pool.state.takes_writes() {
         return Some(Unfit::Storage { state: pool.state, what: pool.what.clone() });
     }
@@ -275,7 +288,7 @@ fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Opti
 }
 
 fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: &mut Vec<Unfit>) {
-    let (node, load, wanted) = (candidate.node, candidate.load, view.wanted);
+    let (node, load, wanted) = (candidate.node, &candidate.load, view.wanted);
     unfit.extend(lacks_kind(view, candidate));
     unfit.extend(lacks_network(wanted.spec, &node.facts));
     let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };
@@ -305,13 +318,9 @@ fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: 
 }
 
 fn lacks_disk(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Option<Unfit> {
-    let (wanted, requested) = (view.wanted, view.size.0);
-    let reserved = candidate.load.disk.0.saturating_add(requested);
-    let used = candidate.report.map_or(0, |report| report.usage.disk.0);
-    // The larger value counts: reserved or used space.
-    let need = reserved.max(used.saturating_add(requested));
-    let disk = candidate.node.facts.disk.0;
-    if need <= disk || candidate.has_data(wanted) {
+    let (taken, disk) = candidate.disk(view.wanted);
+    let need = taken.saturating_add(view.size.0);
+    if need <= disk || candidate.has_data(view.wanted) {
         return None;
     }
     Some(Unfit::Disk { missing: Bytes(need.saturating_sub(disk)) })
@@ -329,6 +338,8 @@ const PREFER_POINTS: i64 = 150;
 const SPREAD_POINTS: i64 = 200;
 /// Points for a copy on a node that could also run the grain.
 const CAN_RUN_POINTS: i64 = 400;
+/// Points for a node with the pool that a volume prefers.
+const POOL_POINTS: i64 = 300;
 /// Points that are subtracted for each grain on the node.
 const GRAIN_PENALTY: i64 = 4;
 
@@ -338,11 +349,12 @@ fn share(free: u64, whole: u64) -> i64 {
 }
 
 fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bool) -> RankedNode {
-    let (node, load, wanted) = (candidate.node, candidate.load, view.wanted);
+    let (node, load, wanted) = (candidate.node, &candidate.load, view.wanted);
     let report = candidate.report.map(|report| report.usage).unwrap_or_default();
     let memory = node.facts.memory.0.saturating_sub(load.memory.0.max(report.memory.0));
     let cpu = node.facts.cpu.0.saturating_sub(load.cpu.0.max(report.cpu.0));
-    let disk = node.facts.disk.0.saturating_sub(load.disk.0.max(report.disk.0));
+    let (taken, size) = candidate.disk(wanted);
+    let disk = size.saturating_sub(taken);
     let mut ranked = RankedNode { node: node.id, score: 0, parts: Vec::new() };
     let mut add = |points: i64, what: &dyn Fn() -> String| {
         ranked.score = ranked.score.saturating_add(points);
@@ -352,7 +364,7 @@ fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bo
     // These parts are listed even if nothing is free, because users look for them.
     add(share(memory, node.facts.memory.0), &|| format!("{} memory free", rounded(memory)));
     add(share(cpu, node.facts.cpu.0), &|| format!("{} cpu free", MilliCpu(cpu)));
-    add(share(disk, node.facts.disk.0) / 2, &|| format!("{} disk free", rounded(disk)));
+    add(share(disk, size) / 2, &|| format!("{} disk free", rounded(disk)));
     if load.grains > 0 {
         let grains = i64::try_from(load.grains).unwrap_or(i64::MAX);
         let noun = if grains == 1 { "grain" } else { "grains" };
@@ -378,6 +390,9 @@ fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bo
     }
     if wanted.spec.is_volume() && node.offer.lacks_idmap.is_none() {
         add(CAN_RUN_POINTS, &|| "lets grains write to volumes".to_owned());
+    }
+    if let Some(pool) = candidate.preferred_pool(wanted.spec) {
+        add(POOL_POINTS, &|| format!("has pool {pool}"));
     }
     let optional = wanted.spec.devices.iter().filter(|it| it.optional);
     let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };

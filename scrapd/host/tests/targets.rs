@@ -47,7 +47,7 @@ impl Node {
         std::fs::set_permissions(&zfs, std::fs::Permissions::from_mode(0o755)).unwrap();
         let settings =
             ZfsSettings { zfs: zfs.into(), ..ZfsSettings::new(root, format!("/mounts/{name}")) };
-        let datasets = AnyDatasets::Zfs(ZfsDatasets::open(settings).await.unwrap());
+        let datasets = AnyDatasets::Zfs(ZfsDatasets::open(settings).await.unwrap().into());
         datasets.create(GRAIN, Epoch(1), DatasetOptions::default()).await.unwrap();
         let secrets = TargetSecrets { password: "password".to_owned(), ..TargetSecrets::default() };
         let node = Self { datasets, folder, spec: TargetSpec::default(), secrets, snapshots: 0 };

@@ -136,6 +136,21 @@ fn describe_problem(local: &LocalNode, update: &Update) -> Option<(String, Strin
     }
 }
 
+/// Separates the groups that use a pool for volumes. If its disk sleeps or hangs, the other grains must not wait.
+pub(super) fn split_by_pool(
+    local: &LocalNode,
+    requests: Vec<execute::SnapshotRequest>,
+) -> [Vec<execute::SnapshotRequest>; 2] {
+    local.with_states(|cluster, state| {
+        let parts = requests.into_iter().partition(|(grain, _)| {
+            let grain = cluster.grains.get(grain).filter(|_| !state.facts.pools.is_empty());
+            let mut group = grain.into_iter().flat_map(|it| cluster.group_of(it));
+            group.any(|it| state.facts.is_in_volume_pool(it.id))
+        });
+        <[_; 2]>::from(parts)
+    })
+}
+
 /// Takes snapshots of several grains together. Backends that support it take them at the same moment, in one operation.
 pub(super) async fn take_snapshots(local: Arc<LocalNode>, requests: Vec<execute::SnapshotRequest>) {
     for ((grain, name), result) in execute::snapshots(&local, requests).await {

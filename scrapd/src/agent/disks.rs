@@ -17,7 +17,7 @@ use scrap_host::os::clock;
 use scrap_host::os::disks::inventory::{self, BlockDevice};
 use scrap_host::os::disks::{EmptyDisks, backing, smart};
 use scrap_host::storage::any::AnyDatasets;
-use scrap_host::storage::zfs::ZfsDatasets;
+use scrap_host::storage::zfs::ZfsPools;
 use scrap_schema::node::{DiskFacts, DiskHealth, Smart};
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
@@ -74,10 +74,14 @@ struct Watch {
 }
 
 impl Watch {
-    async fn update(&mut self, local: &LocalNode, zfs: &ZfsDatasets) -> Result<(), BoxError> {
+    async fn update(&mut self, local: &LocalNode, zfs: &ZfsPools) -> Result<(), BoxError> {
         let folder = local.certificates.files.folder().to_owned();
         let earlier = local.agent.with(|state| state.disks.clone());
-        let (members, devices) = (zfs.members().await?, inventory::block_devices().await?);
+        let mut members = zfs.main().members().await?;
+        for pool in zfs.imported() {
+            members.extend(pool.members().await?);
+        }
+        let devices = inventory::block_devices().await?;
         if devices != self.devices || self.system.is_empty() {
             self.system = backing::of_path("/").await;
             self.system.extend(backing::of_path(&folder.to_string_lossy()).await);

@@ -44,13 +44,17 @@ async fn inspect(local: &LocalNode) -> Result<NodeEncryption, BoxError> {
     let sources = sources.chain(slot.as_ref().map(|_| RECOVERY_KEY.to_owned())).collect();
     let plain = match &local.host.datasets {
         AnyDatasets::Zfs(zfs) => {
-            let root = zfs.root();
-            if let RootState::Encrypted { recovery } = root.state().await?
-                && let Some(slot) = slot.filter(|slot| *slot != recovery)
-            {
-                root.set_recovery(&slot).await?;
+            let others = zfs.roots().filter_map(|(name, _)| zfs.named(Some(name)).ok());
+            let mut plain = Vec::new();
+            for root in [zfs.main().root()].into_iter().chain(others.map(|it| it.root())) {
+                if let RootState::Encrypted { recovery } = root.state().await?
+                    && let Some(slot) = slot.as_ref().filter(|slot| **slot != recovery)
+                {
+                    root.set_recovery(slot).await?;
+                }
+                plain.extend(root.plain_datasets().await?);
             }
-            root.plain_datasets().await?
+            plain
         }
         AnyDatasets::Dir(_) => {
             let name = files.folder().join("pool").display().to_string();

@@ -29,7 +29,7 @@ use crate::local::agent_state::update::{
     ActionResult, PROPERTY_GENERATION, PROPERTY_RESTORED, Update,
 };
 use crate::local::datasets::{
-    dataset_options, hold_snapshot, orphan_facts, read_dataset, set_role,
+    choose_pool, dataset_options, hold_snapshot, orphan_facts, read_dataset, set_role,
 };
 use crate::local::grain_network::check_address_early;
 use crate::local::{Host, LocalNode};
@@ -190,6 +190,7 @@ async fn create_dataset(local: &LocalNode, grain: GrainId, epoch: Epoch) -> Acti
             super::child_datasets::adopt(local, grain, epoch, &adopt.dataset, options).await?
         }
         None => {
+            choose_pool(local, grain).await?;
             datasets.create(grain, epoch, options).await?;
             if options.is_shared {
                 shared::prepare_new_volume(&datasets.path(grain))?;
@@ -234,6 +235,7 @@ async fn clone_dataset(
     let host = &*local.host;
     let options = grain_dataset_options(local, grain);
     let create = async {
+        choose_pool(local, grain).await?;
         host.datasets.clone_from(from, snapshot, grain, epoch, options).await?;
         if !matches!(from, DatasetId::Template(_)) {
             return read_dataset(host, grain).await;

@@ -87,7 +87,7 @@ pub(super) async fn begin_snapshots(
 /// Keeps the flush before a snapshot from counting as a write after it. Otherwise it would cause another round.
 pub(super) async fn cover_flush(local: &LocalNode, grain: GrainId, ticket: u64) {
     let AnyDatasets::Zfs(zfs) = &local.host.datasets else { return };
-    if let Some(flush) = zfs.take_flush(grain) {
+    if let Some(flush) = zfs.of(grain).ok().and_then(|pool| pool.take_flush(grain)) {
         let gates = local.agent.gates();
         tokio::task::spawn_blocking(move || gates.cover(grain, flush, ticket)).await.ok();
     }
@@ -176,7 +176,8 @@ async fn open_watch(local: &LocalNode, grain: GrainId) {
     };
     let mut all = BTreeMap::new();
     for dataset in datasets {
-        let opened = zfs.watch_writes(dataset, ids).await.unwrap_or_else(|error| {
+        let opening = async { zfs.of(dataset)?.watch_writes(dataset, ids).await };
+        let opened = opening.await.unwrap_or_else(|error| {
             let (grain, error) = (local.grain_name(grain), chain(&error));
             warn!(grain, error, "each answer of the grain waits for a round");
             Default::default()

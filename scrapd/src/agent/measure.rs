@@ -23,7 +23,7 @@ use crate::local::{LocalNode, host_alerts};
 use crate::logging::{BoxError, chain};
 
 /// Time after which storage that does not answer is reported as hanging. The limits of its tools are much longer.
-const STORAGE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const STORAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two readings of the free space. Shorter than that of the other measurements, because a program can fill
 /// a disk within seconds.
 const SPACE_PAUSE: Duration = Duration::from_secs(5);
@@ -112,7 +112,7 @@ pub(super) async fn measure(local: Arc<LocalNode>) {
         Err(error) => debug!(error = chain(error.as_ref()), "cannot measure this node"),
     }
     local.agent.with(|state| updates.into_iter().for_each(|update| state.apply_update(update)));
-    host_alerts::report_pool(&local, &pool).await;
+    host_alerts::report_pool(&local, None, &pool).await;
     allocator::release_free_memory();
 }
 
@@ -175,12 +175,17 @@ async fn pool_state(local: &LocalNode) -> PoolFacts {
         return pool;
     }
     let last = local.agent.with(|state| state.facts.pool.clone()).unwrap_or_default();
-    let seconds = STORAGE_TIMEOUT.as_secs();
-    let problem = format!("no answer for {seconds} s; check `zpool status` and the kernel log");
-    let silent = PoolFacts { state: PoolState::Faulted, what: Some(problem), ..last };
+    let silent = silent(last, STORAGE_TIMEOUT);
     local.agent.update(vec![Update::Pool(silent.clone())]);
-    host_alerts::report_pool(local, &silent).await;
+    host_alerts::report_pool(local, None, &silent).await;
     reading.await
+}
+
+/// Returns the state of storage that has not answered for this time.
+pub(super) fn silent(last: PoolFacts, time: Duration) -> PoolFacts {
+    let seconds = time.as_secs();
+    let problem = format!("no answer for {seconds} s; check `zpool status` and the kernel log");
+    PoolFacts { state: PoolState::Faulted, what: Some(problem), ..last }
 }
 
 /// Reads the state of the storage. Storage that does not answer is reported as faulted.
@@ -189,7 +194,7 @@ async fn read_pool(local: &LocalNode) -> PoolFacts {
     // In parallel: if the storage hangs, each query can take minutes to fail.
     let (space, health) = tokio::join!(datasets.space(), datasets.health());
     let has_failed = match &health {
-        Ok(health) => matches!(health.state, PoolState::Suspended | PoolState::Faulted),
+        Ok(health) => health.state.has_failed(),
         Err(error) => error.is_storage_failure(),
     };
     local.agent.update(vec![Update::StorageFailed(has_failed)]);
@@ -205,16 +210,10 @@ async fn read_pool(local: &LocalNode) -> PoolFacts {
     match (health, &space) {
         (Err(error), _) => unanswered(&error),
         (Ok(health), Err(error)) if health.state == PoolState::Online => unanswered(error),
-        (Ok(health), _) => PoolFacts {
-            state: health.state,
-            errors: health.errors,
-            used,
-            free,
-            scrubbed: health.scrubbed,
-            busy: health.busy,
-            resilvered_percent: health.resilvered_percent,
-            what: health.what.or_else(|| full_data_folder(local)),
-        },
+        (Ok(health), _) => {
+            let facts = health.with(Space::default());
+            PoolFacts { used, free, what: facts.what.or_else(|| full_data_folder(local)), ..facts }
+        }
     }
 }
 

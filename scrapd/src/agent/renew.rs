@@ -266,8 +266,9 @@ async fn renew_once(
     });
     let (full, now) = (last_report.needs_all(reports.as_ref()), clock::now());
     let reports = reports.unwrap_or_default();
-    let (disks, encryption) =
-        local.agent.with(|state| (state.disks.clone(), state.encryption.clone()));
+    let (pools, disks, encryption) = local
+        .agent
+        .with(|state| (state.facts.pools.clone(), state.disks.clone(), state.encryption.clone()));
     let renewal = Renewal {
         node: local.me,
         boot,
@@ -276,6 +277,7 @@ async fn renew_once(
         wall: now.wall,
         usage,
         pool,
+        pools,
         disks: (!last_report.full || disks != last_report.disks).then(|| disks.clone()),
         encryption: local.certificates.files.disk_key().map(|_| encryption.unwrap_or_default()),
         network,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use scrap_decide::facts::host_alerts::{HostAlert, scrub_before};
 use scrap_host::os::clock;
-use scrap_host::storage::datasets::Datasets as _;
+use scrap_host::storage::datasets::Datasets;
+use scrap_schema::node::{PoolFacts, VolumePool};
 use scrap_schema::unit::Span;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -23,25 +24,38 @@ pub(super) async fn scrub_regularly(
     shutdown: CancellationToken,
 ) {
     while shutdown.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_some() {
-        scrub_if_due(&local, every).await;
+        let (main, others) = local.agent.with(|it| (it.facts.pool.clone(), it.facts.pools.clone()));
+        scrub_if_due(&local, every, &local.host.datasets, main, "its storage").await;
+        for (name, VolumePool { storage, .. }) in others {
+            let Some(Ok(pool)) = local.host.datasets.pools().map(|it| it.named(Some(&name))) else {
+                continue;
+            };
+            scrub_if_due(&local, every, &pool, Some(storage), &format!("its pool {name}")).await;
+        }
     }
 }
 
-async fn scrub_if_due(local: &LocalNode, every: Span) {
-    let pool = local.agent.with(|state| state.facts.pool.as_ref().map(|pool| pool.state));
+async fn scrub_if_due(
+    local: &LocalNode,
+    every: Span,
+    datasets: &impl Datasets,
+    facts: Option<PoolFacts>,
+    storage: &str,
+) {
+    let pool = facts.map(|it| it.state);
     // A scrub is necessary if the last one ended before this time.
     let Some(before) = scrub_before(local.me, every, pool, clock::wall()) else { return };
-    match local.host.datasets.scrub(before).await {
+    match datasets.scrub(before).await {
         Ok(true) => {
             let every = every.rounded();
             let message = format!(
-                "started a scrub of its storage (`zpool scrub`), because there was none in the last {every}"
+                "started a scrub of {storage} (`zpool scrub`), because there was none in the last {every}"
             );
             host_alerts::propose_alert(local, HostAlert { what: message, harmless: true }).await;
         }
         Ok(false) => (),
         Err(error) => {
-            warn!(error = crate::logging::chain(&error), "cannot scrub the storage of this node");
+            warn!(error = crate::logging::chain(&error), "this node cannot scrub {storage}");
         }
     }
 }

@@ -104,7 +104,7 @@ async fn check_state(local: &LocalNode) {
 }
 
 /// Reads what has changed. Returns the orphans that are not measured yet.
-async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
+pub(super) async fn scan_changes(local: &LocalNode) -> Vec<((GrainId, Epoch), Dataset)> {
     let list = match local.host.datasets.list().await {
         Ok(list) => list,
         Err(error) => {

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use scrap_decide::apply::proposal_policy::require_versions;
 use scrap_decide::state::cluster::{Cluster, Task};
 use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
+use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::{BackupCommand, Command};
 use scrap_schema::id::{Name, NodeId};
@@ -144,6 +145,16 @@ impl OpenTarget {
         name: &Name,
         writes: bool,
     ) -> Result<Self, BackupError> {
+        Self::open_in(local, &local.host.datasets, name, writes).await
+    }
+
+    /// Works like [`Self::open`]. A ZFS target exchanges its streams with `datasets`.
+    pub(super) async fn open_in(
+        local: &LocalNode,
+        datasets: &AnyDatasets,
+        name: &Name,
+        writes: bool,
+    ) -> Result<Self, BackupError> {
         let state = local.consensus.read(|cluster| cluster.targets.get(name).cloned());
         let state = state.ok_or_else(|| no_target(name))?;
         let TargetKeys { secrets, of_grains } = keys(&local.certificates, name).await?;
@@ -153,13 +164,14 @@ impl OpenTarget {
         let access =
             TargetAccess { spec: &state.spec, secrets: &secrets, disk: state.disk_name(), create };
         let (open, reporter) =
-            (Self::open_with(local, name, access).await?, local.consensus.clone());
+            (Self::open_with(local, datasets, name, access).await?, local.consensus.clone());
         Ok(Self { secrets_of_grains: of_grains, reporter: Some((reporter, local.me)), ..open })
     }
 
     /// Opens a target that the replicated state need not contain.
     pub(super) async fn open_with(
         local: &LocalNode,
+        datasets: &AnyDatasets,
         name: &Name,
         access: TargetAccess<'_>,
     ) -> Result<Self, BackupError> {
@@ -168,7 +180,7 @@ impl OpenTarget {
             Some(_) => None,
             None => Some(take_turn(local, &spec).await),
         };
-        let opened = Target::open(&local.host.datasets, &local.host.backups, access).await;
+        let opened = Target::open(datasets, &local.host.backups, access).await;
         let target = opened.map_err(|error| explain(name, &spec, error))?;
         let (name, damage) = (name.clone(), OnceLock::new());
         Ok(Self { target, name, spec, disk, secrets_of_grains: None, turn, damage, reporter: None })

@@ -113,6 +113,13 @@ pub async fn found_datasets(local: &LocalNode) -> Result<FoundDatasets, DatasetE
     let is_known = |grain| {
         local.consensus.read(|it| it.grains.contains_key(&grain) || it.purged.contains(&grain))
     };
+    // A pool that is missing can have the newest data.
+    if let Some(pools) = local.host.datasets.pools() {
+        for (name, _) in pools.roots() {
+            let listed = DatasetError::of_storage("list the volumes of a pool");
+            pools.named(Some(name)).map_err(listed)?.list().await?;
+        }
+    }
     for dataset in local.host.datasets.list().await? {
         let first = dataset.snapshots.first().map(|snapshot| snapshot.guid);
         match dataset.id {

@@ -20,7 +20,7 @@ use super::access::{OpenTarget, local_error};
 use super::images;
 use crate::local::LocalNode;
 use crate::local::agent_state::update::{ActionResult, PROPERTY_RESTORED};
-use crate::local::datasets::{dataset_options, read_dataset};
+use crate::local::datasets::{choose_pool, dataset_options, read_dataset};
 
 /// Interval in which the progress is reported, and the order is checked.
 const WATCH_EVERY: Duration = Duration::from_millis(500);
@@ -178,8 +178,10 @@ impl Load<'_> {
         });
         let options = options.unwrap_or_default();
         host.datasets.destroy(DatasetId::Grain(grain)).await.map_err(local_error)?;
+        choose_pool(self.local, grain).await.map_err(local_error)?;
         host.datasets.create(grain, self.epoch, options).await.map_err(local_error)?;
-        let open = OpenTarget::open(self.local, &self.source.target, false).await?;
+        let datasets = host.datasets.beside(grain).map_err(local_error)?;
+        let open = OpenTarget::open_in(self.local, &datasets, &self.source.target, false).await?;
         let (data, location) = (host.datasets.path(grain), self.location());
         let restore = async {
             open.target.restore(&location, &data, Some(&lock), &self.progress).await?;
@@ -201,8 +203,8 @@ impl Load<'_> {
 
     /// Replaces the files of an existing grain, but only after the whole backup has arrived.
     async fn replace_data(&self) -> Result<Option<()>, BackupError> {
-        let datasets = &self.local.host.datasets;
-        let open = OpenTarget::open(self.local, &self.source.target, false).await?;
+        let datasets = &self.local.host.datasets.beside(self.grain).map_err(local_error)?;
+        let open = OpenTarget::open_in(self.local, datasets, &self.source.target, false).await?;
         let replaced = async {
             let fetch =
                 open.target.check_out(datasets, &self.source.backup.location, None, &self.progress);

@@ -187,7 +187,8 @@ pub(super) async fn save(
         Some((label, previous, base_keys(cluster), grain.spec.clone()))
     });
     let Some((label, previous, bases, spec)) = described else { return Ok(None) };
-    let open = OpenTarget::open(local, name, true).await?;
+    let datasets = local.host.datasets.beside(grain).map_err(local_error)?;
+    let open = OpenTarget::open_in(local, &datasets, name, true).await?;
     let source = Source::Snapshot {
         id: DatasetId::Grain(grain),
         previous: previous.as_deref(),

@@ -45,7 +45,7 @@ pub(super) async fn run(config: &Config) -> anyhow::Result<()> {
         entered.open(("Recovery key", &what), |it| Ok(files.adopt_authority(it)?.then_some(())))?;
         print_line(format!("{what} belongs to this node now"));
     }
-    if let Some((name, key)) = config.root_dataset().zip(files.disk_key()) {
+    for (name, key) in config.root_datasets().filter_map(|name| Some((name, files.disk_key()?))) {
         take_over_root(name, key, &mut entered).await?;
     }
     if entered.0.is_empty() {

@@ -31,6 +31,8 @@ pub(super) struct ConfigFile {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) peers: BTreeMap<String, String>,
     pub(super) host: HostSection,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) pools: BTreeMap<Name, String>,
     pub(super) network: NetworkSection,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) second_networks: BTreeMap<Name, String>,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use scrap_host::os::sys::advice::LIST_INTERFACES;
 use scrap_host::runtime::jail::IS_EMULATED;
 use scrap_host::storage::zfs::bad_root;
+use scrap_schema::id::Name;
 use scrap_schema::unit::Span;
 
 use super::fault::{Faults, key_in};
@@ -55,6 +56,9 @@ fn zfs(file: &mut ConfigFile, faults: &mut Faults<'_>) -> Option<ZfsConfig> {
         if host.scrub_every.is_some() {
             faults.add("/host/scrub_every", "only the `zfs` backend has a pool to scrub", hint);
         }
+        if !file.pools.is_empty() {
+            faults.add("/pools", "only the `zfs` backend has pools", hint);
+        }
         host.mount = None;
         return None;
     }
@@ -64,7 +68,23 @@ fn zfs(file: &mut ConfigFile, faults: &mut Faults<'_>) -> Option<ZfsConfig> {
         faults.add("/host/dataset", format!("`{dataset}` is not a valid dataset: {why}"), hint);
     }
     let mount = host.mount.get_or_insert(file.data_dir.as_ref()?.join("pool")).clone();
-    Some(ZfsConfig { dataset, mount, scrub_every: *host.scrub_every.get_or_insert(SCRUB_EVERY) })
+    check_pools(&dataset, &file.pools, faults);
+    let (pools, scrub_every) = (file.pools.clone(), *host.scrub_every.get_or_insert(SCRUB_EVERY));
+    Some(ZfsConfig { dataset, pools, mount, scrub_every })
+}
+
+fn check_pools(main: &str, pools: &BTreeMap<Name, String>, faults: &mut Faults<'_>) {
+    let mut used = vec![main.split('/').next()];
+    for (name, root) in pools {
+        let (key, pool) = (&key_in("pools", name.as_str()), root.split('/').next());
+        let hint = "name a new dataset in another ZFS pool, such as \"hdd/scrap\"";
+        if let Some(why) = bad_root(root) {
+            faults.add(key, format!("`{root}` is not a valid dataset: {why}"), hint);
+        } else if used.contains(&pool) {
+            faults.add(key, format!("SCRAP already uses the pool of `{root}`"), hint);
+        }
+        used.push(pool);
+    }
 }
 
 pub(super) fn registries(

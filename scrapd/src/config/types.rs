@@ -105,6 +105,8 @@ pub struct HostConfig {
 pub struct ZfsConfig {
     /// The parent of all datasets. It is created if it is missing; its pool must exist.
     pub dataset: String,
+    /// The same for each other pool, by its name.
+    pub pools: BTreeMap<Name, String>,
     /// The folder in which the datasets are mounted.
     pub mount: PathBuf,
     /// Time after which the pool is scrubbed if this has not been done by others. Zero: SCRAP starts no scrubs.

@@ -6,7 +6,7 @@
 //!
 //! **Never:** access the host, except to read its clocks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use scrap_host::os::machine::Meter;
 use scrap_host::os::processes::Usage;
 use scrap_host::storage::datasets::{Dataset, DatasetRole};
 use scrap_schema::egress::EgressDrops;
-use scrap_schema::id::{BootId, Epoch, GrainId, NodeId, OperationId};
+use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::{DiskFacts, GrainReport, NodeEncryption, NodeUsage, PoolFacts};
 use scrap_schema::route::RouteCheck;
 use scrap_schema::snapshot::{Guid, Snapshot};
@@ -38,7 +38,7 @@ use super::restarts::Restarts;
 use runs::LogStart;
 
 /// Time after which the data on failed storage counts as lost.
-const STORAGE_LOST_AFTER: Span = Span::from_secs(30);
+pub(crate) const STORAGE_LOST_AFTER: Span = Span::from_secs(30);
 
 /// The state of the agent.
 #[derive(Default)]
@@ -135,8 +135,8 @@ pub struct AgentState {
 pub(crate) struct RaisedAlerts {
     /// The last alert about each subject, and its time.
     pub(crate) messages: BTreeMap<String, (String, BootTime)>,
-    /// The last reported state of the storage. When the daemon starts, it is assumed to be healthy.
-    pub(crate) pool: PoolFacts,
+    /// The last reported state of each pool. When the daemon starts, they are assumed to be healthy.
+    pub(crate) pools: BTreeMap<Option<Name>, PoolFacts>,
 }
 
 /// Resources that a running grain used at the last measurement.
@@ -239,6 +239,8 @@ impl AgentState {
                 (self.network, self.egress_drops) = (problems, drops)
             }
             Update::Pool(pool) => self.facts.pool = Some(pool),
+            Update::VolumePool(name, pool) => drop(self.facts.pools.insert(name, pool)),
+            Update::Lost(volumes, since) => self.lose(volumes, since),
             Update::StorageFailed(false) => {
                 (self.storage_failed_since, self.is_storage_lost) = (None, false);
             }
@@ -314,8 +316,14 @@ impl AgentState {
         }
         self.is_storage_lost = true;
         warn!("the storage has failed: its data counts as lost until it works again");
-        for grain in std::mem::take(&mut self.facts.data).into_keys() {
-            self.facts.missing.entry(grain).or_insert(since);
+        self.lose(self.facts.data.keys().copied().collect(), since);
+    }
+
+    fn lose(&mut self, grains: BTreeSet<GrainId>, since: BootTime) {
+        for grain in grains {
+            if self.facts.data.remove(&grain).is_some() {
+                self.facts.missing.entry(grain).or_insert(since);
+            }
         }
     }
 
@@ -373,11 +381,12 @@ impl AgentState {
         }
     }
 
-    /// Returns the space that the datasets on this node use.
+    /// Returns the space that the datasets in the main pool use.
     pub(crate) fn dataset_bytes(&self) -> u64 {
-        let data = self.facts.data.values().map(|data| data.used.0);
-        let orphans = self.facts.orphans.values().map(|orphan| orphan.used.0);
-        data.chain(orphans).sum()
+        let data = self.facts.data.iter().map(|(grain, data)| (*grain, data.used));
+        let orphans = self.facts.orphans.iter().map(|((grain, _), orphan)| (*grain, orphan.used));
+        let all = data.chain(orphans).filter(|(grain, _)| !self.facts.is_in_volume_pool(*grain));
+        all.map(|(_, used)| used.0).sum()
     }
 
     /// Returns the used disk space. This is more than the space of the datasets if other programs use the disk, too.

@@ -8,14 +8,16 @@ pub(crate) mod rescan;
 use scrap_decide::node::{OrphanFacts, hold_tag};
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::os::ids::IdRange;
-use scrap_host::storage::datasets::{Dataset, DatasetId, DatasetOptions, DatasetRole, Datasets};
+use scrap_host::storage::datasets::{
+    Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets,
+};
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;
 
-use super::Host;
 use super::agent_state::update::{ActionResult, Update};
+use super::{Host, LocalNode};
 use crate::logging::{BoxError, chain};
 
 /// Reads everything that is on this host, when the daemon starts.
@@ -108,6 +110,16 @@ pub(crate) async fn hold_snapshot(
 ) -> ActionResult {
     let dataset = host.datasets.hold(grain, common, &hold_tag(node)).await?;
     Ok(vec![Update::Data(grain, Some(dataset))])
+}
+
+/// Chooses the pool of a volume, before this node creates or receives its first dataset.
+///
+/// # Errors
+/// Returns an error if that pool is not available.
+pub(crate) async fn choose_pool(local: &LocalNode, grain: GrainId) -> Result<(), DatasetError> {
+    let Some(pools) = local.host.datasets.pools() else { return Ok(()) };
+    let preferred = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.pool.clone());
+    pools.prefer(grain, preferred.as_ref()).await
 }
 
 /// Returns the range of user and group ids of a grain that runs as a container or a jail.

@@ -11,7 +11,7 @@ use scrap_decide::facts::host_alerts::{HostAlert, pool_alert, should_report};
 use scrap_host::os::clock;
 use scrap_schema::api::ServiceRestarts;
 use scrap_schema::command::{Command, Crash};
-use scrap_schema::id::GrainId;
+use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::PoolFacts;
 use scrap_schema::time::BootTime;
 use tracing::warn;
@@ -30,14 +30,15 @@ pub(crate) async fn report_problem(local: &LocalNode, subject: &str, message: St
 }
 
 /// Reports how the state of the storage differs from the last reported one. If the report is not committed, the next
-/// call repeats it.
-pub(crate) async fn report_pool(local: &LocalNode, pool: &PoolFacts) {
-    if let Some(alert) = local.agent.with(|state| pool_alert(&state.raised_alerts.pool, pool))
+/// call repeats it. The main pool has no `name`.
+pub(crate) async fn report_pool(local: &LocalNode, name: Option<&Name>, pool: &PoolFacts) {
+    let reported = local.agent.with(|state| state.raised_alerts.pools.get(&name.cloned()).cloned());
+    if let Some(alert) = pool_alert(name, &reported.unwrap_or_default(), pool)
         && !propose_alert(local, alert).await
     {
         return;
     }
-    local.agent.with(|state| state.raised_alerts.pool = pool.clone());
+    local.agent.with(|state| state.raised_alerts.pools.insert(name.cloned(), pool.clone()));
 }
 
 /// Proposes an alert to the cluster, which records it as an event. Returns whether it was committed. Does nothing and

@@ -30,7 +30,7 @@ use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{Cause, DatasetError, Datasets as _};
 use scrap_host::storage::dir::DirDatasets;
 use scrap_host::storage::mem::MemDatasets;
-use scrap_host::storage::zfs::{EncryptedRoot, ZfsDatasets, ZfsSettings};
+use scrap_host::storage::zfs::{EncryptedRoot, ZfsPools, ZfsSettings};
 use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
@@ -266,7 +266,7 @@ async fn try_open(
 ) -> Result<Backends, OpenFailure> {
     let timing = consensus.read(|cluster| cluster.target_timing());
     unlock_datasets(config, files.disk_key()).await.map_err(classify_error)?;
-    let host = Arc::new(backends(config, timing).await.map_err(classify_error)?);
+    let host = Arc::new(backends(config, timing, files.disk_key()).await.map_err(classify_error)?);
     let space = host.datasets.space().await.map_err(|error| classify_error(error.into()))?.total;
     let agent = Handle::default();
     agent::scan_host(&host, &agent).await.map_err(|error| {
@@ -302,7 +302,7 @@ async fn unlock_datasets(config: &Config, key: Option<&DiskKey>) -> anyhow::Resu
 }
 
 /// Opens the backends that the configuration names.
-async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
+async fn backends(config: &Config, timing: Timing, key: Option<&DiskKey>) -> anyhow::Result<Host> {
     let backups = BackupDirs::of(&config.run_dir, &config.data_dir);
     let images = AppFiles::folder_of(config);
     // A node without a keeper runs no applications, but it can pull their images.
@@ -319,16 +319,16 @@ async fn backends(config: &Config, timing: Timing) -> anyhow::Result<Host> {
         return Ok(Host { secrets, offer, datasets, runtime, net, guard, backups, apps });
     }
     // In parallel, because the lease of the previous daemon expires meanwhile.
-    let (datasets, runtime) = tokio::join!(datasets(config), runtime(config));
+    let (datasets, runtime) = tokio::join!(datasets(config, key), runtime(config));
     let (datasets, runtime) = (datasets?, runtime?);
     let backups = backups.beside_containers(config.host.runtime == RuntimeBackend::Lxc);
-    let backups = backups.beside_dataset(config.root_dataset().map(str::to_owned));
+    let backups = backups.beside_datasets(config.root_datasets().map(str::to_owned).collect());
     let (net, guard) = (net(config)?, guard(config, timing).await?);
     let offer = Offer::new(config, &datasets);
     Ok(Host { secrets, offer, datasets, runtime, net, guard, backups, apps })
 }
 
-async fn datasets(config: &Config) -> anyhow::Result<AnyDatasets> {
+async fn datasets(config: &Config, key: Option<&DiskKey>) -> anyhow::Result<AnyDatasets> {
     Ok(match config.host.datasets {
         DatasetsBackend::Dir => {
             let root = config.data_dir.join("pool");
@@ -338,7 +338,8 @@ async fn datasets(config: &Config) -> anyhow::Result<AnyDatasets> {
             let zfs = config.host.zfs.as_ref().context("`dataset` is missing under `[host]`")?;
             let settings = ZfsSettings::new(&zfs.dataset, &zfs.mount);
             let message = || format!("the datasets below `{}` cannot be opened", zfs.dataset);
-            AnyDatasets::Zfs(ZfsDatasets::open(settings).await.with_context(message)?)
+            let opened = ZfsPools::open(settings, &zfs.pools, key.map(DiskKey::for_datasets)).await;
+            AnyDatasets::Zfs(opened.with_context(message)?)
         }
         DatasetsBackend::Mem => AnyDatasets::Mem(MemDatasets::new(std::process::id().into())),
     })

@@ -53,6 +53,7 @@ async fn node_can_only_send_its_own_reports() {
         pool: None,
         disks: None,
         encryption: None,
+        pools: [].into(),
         network: Vec::new(),
         runtime: None,
         limits: None,

@@ -158,6 +158,7 @@ impl GrainSetting {
             volumes: self.mounts.iter().map(|name| volumes::mount(name, &self.template)).collect(),
             devices: Vec::from_iter(self.stick.then(volumes::stick)),
             adopt: None,
+            pool: None,
             backup: None,
             template: self.template.clone(),
             app: (self.template == Template::Oci)

@@ -329,6 +329,7 @@ impl SimMachine {
             used_snapshots: BTreeMap::new(),
             templates: self.templates.clone(),
             pool: Some(self.pool_facts(sizes)),
+            pools: [].into(),
             busy: self.running_actions.iter().map(|running| running.action.lock()).collect(),
             failed: self.failed.clone(),
         }
@@ -354,6 +355,7 @@ impl SimMachine {
             pool: Some(self.pool_facts(sizes)),
             disks: None,
             encryption: None,
+            pools: [].into(),
             network: Vec::new(),
             runtime: None,
             limits: None,

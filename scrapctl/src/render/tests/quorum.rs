@@ -195,6 +195,7 @@ fn quorum_report_shows_different_versions() {
             backups of a grain and its volumes from one moment
             copies and backups of the children of an adopted dataset
             `protected` and `password` of targets, and the test of append-only servers
+            `pool` of volumes
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

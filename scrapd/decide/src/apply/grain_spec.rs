@@ -34,7 +34,7 @@ pub(super) fn update(
     })
 }
 
-/// Gives the children the new policy, placement and labels of their parent, unless they have their own.
+/// Gives the children the new policy, placement, pool and labels of their parent, unless they have their own.
 fn inherit(
     change: &mut StateChange<'_>,
     old: &Grain,
@@ -49,6 +49,7 @@ fn inherit(
     for mut child in change.cluster.children_of(old).cloned().collect::<Vec<_>>() {
         follow(&mut child.spec.policy, &old.spec.policy, &new.spec.policy);
         follow(&mut child.spec.placement, &old.spec.placement, &new.spec.placement);
+        follow(&mut child.spec.pool, &old.spec.pool, &new.spec.pool);
         follow(&mut child.labels, &old.labels, &new.labels);
         let wanted = (&child.labels, &child.annotations, &child.spec);
         update_one(change, (child.id, operation), None, wanted)?;

@@ -7,7 +7,7 @@
 //!
 //! **Never:** start a scrub of storage that is not healthy.
 
-use scrap_schema::id::NodeId;
+use scrap_schema::id::{Name, NodeId};
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::{Bytes, Span};
@@ -65,9 +65,14 @@ pub struct HostAlert {
     pub harmless: bool,
 }
 
-/// Returns an alert if the storage of a node has changed since the state that the node reported last.
+/// Returns an alert if the storage of a node has changed since the state that the node reported last. The main pool has no
+/// `name`.
 #[must_use]
-pub fn pool_alert(previous: &PoolFacts, current: &PoolFacts) -> Option<HostAlert> {
+pub fn pool_alert(
+    name: Option<&Name>,
+    previous: &PoolFacts,
+    current: &PoolFacts,
+) -> Option<HostAlert> {
     let is_new = current.state != previous.state;
     let state = match current.state {
         PoolState::Online if is_new => Some(format!("was {} and is online again", previous.state)),
@@ -94,8 +99,9 @@ pub fn pool_alert(previous: &PoolFacts, current: &PoolFacts) -> Option<HostAlert
     let why = current.what.as_ref().filter(|_| !harmless);
     let why = why.map_or_else(String::new, |what| format!(": {what}"));
     let message: Vec<String> = state.into_iter().chain(errors).collect();
+    let storage = name.map_or_else(|| "storage".to_owned(), |name| format!("pool {name}"));
     (!message.is_empty()).then(|| HostAlert {
-        what: format!("its storage {}{why}", message.join(" and ")),
+        what: format!("its {storage} {}{why}", message.join(" and ")),
         harmless,
     })
 }
@@ -202,7 +208,7 @@ mod tests {
             (pool(Online, 2, ""), pool(Online, 1, ""), ""),
             (pool(Online, 2, ""), pool(Online, 0, ""), "+its storage has no known errors any more"),
         ] {
-            let found = pool_alert(&previous, &now)
+            let found = pool_alert(None, &previous, &now)
                 .map(|news| format!("{}{}", if news.harmless { "+" } else { "" }, news.what));
             assert_eq!(found.unwrap_or_default(), news, "{previous:?} {now:?}");
         }

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::command::Command;
-use scrap_schema::id::{BootId, Epoch, GrainId, NodeId};
+use scrap_schema::id::{BootId, Epoch, GrainId, Name, NodeId};
 use scrap_schema::node::{CopyReport, DataReport, GrainReport, Renewal};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::{BootTime, Now, Timestamp};
@@ -46,7 +46,7 @@ pub struct Observed {
     /// The newest report of each node.
     pub nodes: BTreeMap<NodeId, NodeReport>,
     /// How the storage of each node fills.
-    pub growth: BTreeMap<NodeId, Growth>,
+    pub growth: BTreeMap<(NodeId, Option<Name>), Growth>,
     /// The newest common snapshot of each copy in the last report of an owner, which can be a previous owner.
     pub last_copy_base: BTreeMap<(GrainId, NodeId), Guid>,
     /// The copies of each grain at the last refresh, and the epoch at that time.
@@ -185,7 +185,10 @@ impl Observed {
         if let Some(disks) = &renewal.disks {
             stored.disks.clone_from(disks);
         }
-        self.growth.entry(renewal.node).or_default().record(renewal.pool.as_ref(), now.boot);
+        stored.pools.clone_from(&renewal.pools);
+        for (name, pool) in stored.all_pools() {
+            self.growth.entry((renewal.node, name.cloned())).or_default().record(pool, now.boot);
+        }
         stored.encryption.clone_from(&renewal.encryption);
         stored.network.clone_from(&renewal.network);
         stored.runtime.clone_from(&renewal.runtime);
@@ -226,7 +229,7 @@ impl Observed {
             node.is_some_and(|it| it.boot == Some(attempt.boot()) && !it.liveness.is_online())
         };
         self.attempts.retain(silent);
-        self.growth.retain(|node, _| cluster.nodes.contains_key(node));
+        self.growth.retain(|(node, _), _| cluster.nodes.contains_key(node));
         self.not_ready.retain(|node, _| cluster.nodes.contains_key(node));
         self.suspecting.retain(|(node, boot)| {
             let node = cluster.nodes.get(node);

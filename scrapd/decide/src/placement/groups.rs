@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use scrap_schema::id::NodeId;
 
 use super::round::reported_size;
-use super::{Loads, PlacementPurpose, PlacementRequest, Ranking, Unfit, can_run};
+use super::{Loads, POOL_POINTS, PlacementPurpose, PlacementRequest, Ranking, Unfit, can_run};
 use crate::state::cluster::{Cluster, Grain};
 use crate::state::rules::{adopting_node, lacks_offer, restore_node};
 
@@ -20,7 +20,8 @@ impl Loads<'_> {
         self.placed.contains_key(&grain.id)
     }
 
-    /// Ranks the nodes that can take a grain together with these members. The scores are those for the grain.
+    /// Ranks the nodes that can take a grain together with these members. The scores are those for the grain, and for
+    /// the pools of the volumes.
     pub(crate) fn rank_group(
         &self,
         cluster: &Cluster,
@@ -52,6 +53,14 @@ impl Loads<'_> {
             }
         }
         ranking.fit.retain(|it| !ranking.unfit.contains_key(&it.node));
+        for ranked in &mut ranking.fit {
+            let node = self.candidates.iter().find(|it| it.node.id == ranked.node);
+            let mut others = members.iter().filter(|it| it.id != grain.id);
+            if others.any(|it| node.is_some_and(|node| node.preferred_pool(&it.spec).is_some())) {
+                ranked.score = ranked.score.saturating_add(POOL_POINTS);
+            }
+        }
+        ranking.fit.sort_by_key(|it| (Reverse(it.score), it.node));
         ranking
     }
 

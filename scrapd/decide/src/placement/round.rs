@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use scrap_schema::id::{GrainId, NodeId};
-use scrap_schema::spec::{Labels, has_all, selector};
+use scrap_schema::id::{GrainId, Name, NodeId};
+use scrap_schema::spec::{GrainSpec, Labels, has_all, selector};
 use scrap_schema::unit::Bytes;
 
 use super::{NodeLoad, PlacementPurpose, PlacementRequest, Ranking, loads};
@@ -12,7 +12,7 @@ use crate::facts::observed::{NodeReport, Observed};
 use crate::state::cluster::{Cluster, Grain, Node};
 
 /// A node with the data that the placements of a round need repeatedly.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct NodeCandidate<'a> {
     pub(super) node: &'a Node,
     pub(super) report: Option<&'a NodeReport>,
@@ -24,6 +24,25 @@ impl NodeCandidate<'_> {
         let Some(grain) = wanted.grain else { return false };
         let reported = || self.report.and_then(|report| report.grains.get(&grain.id));
         grain.owner == Some(self.node.id) || reported().is_some_and(|report| report.data.is_some())
+    }
+
+    /// Returns the taken and the total bytes of the pool that would store a grain. The larger value counts as taken:
+    /// reserved or used space.
+    pub(super) fn disk(&self, wanted: PlacementRequest<'_>) -> (u64, u64) {
+        let grain = wanted.grain.map(|it| it.id);
+        let Some((name, pool)) = self.report.and_then(|it| it.volume_pool(grain, wanted.spec))
+        else {
+            let used = self.report.map_or(0, |report| report.usage.disk.0);
+            return (self.load.disk.0.max(used), self.node.facts.disk.0);
+        };
+        let (reserved, used) =
+            (self.load.pools.get(name).map_or(0, |it| it.0), pool.storage.used.0);
+        (reserved.max(used), used.saturating_add(pool.storage.free.0))
+    }
+
+    /// Returns the pool that a volume prefers, if the node has it.
+    pub(super) fn preferred_pool<'a>(&self, spec: &'a GrainSpec) -> Option<&'a Name> {
+        spec.pool.as_ref().filter(|name| self.report.is_some_and(|it| it.pools.contains_key(name)))
     }
 }
 
@@ -51,11 +70,11 @@ impl<'a> Loads<'a> {
         observed: &'a Observed,
         without: Option<GrainId>,
     ) -> Self {
-        let loads = loads(cluster, without);
+        let mut loads = loads(cluster, observed, without);
         let candidate = |node: &'a Node| NodeCandidate {
             node,
             report: observed.nodes.get(&node.id),
-            load: loads.get(&node.id).copied().unwrap_or_default(),
+            load: loads.remove(&node.id).unwrap_or_default(),
         };
         let selective =
             cluster.grains.values().filter(|it| !it.spec.placement.apart_from.is_empty());
@@ -120,15 +139,15 @@ impl<'a> Loads<'a> {
         let (load, resources) = (&mut candidate.load, grain.reserved());
         load.memory = Bytes(load.memory.0.saturating_add(resources.memory.0));
         load.cpu.0 = load.cpu.0.saturating_add(resources.cpu.0);
-        load.disk = Bytes(load.disk.0.saturating_add(resources.disk.0));
         load.grains = load.grains.saturating_add(1);
+        self.will_keep(node, grain);
     }
 
     /// Records that a node will keep a copy.
     pub(crate) fn will_keep(&mut self, node: NodeId, grain: &Grain) {
         let Some(candidate) = self.candidate_mut(node) else { return };
-        let disk = candidate.load.disk.0.saturating_add(grain.reserved().disk.0);
-        candidate.load.disk = Bytes(disk);
+        let pool = candidate.report.and_then(|it| it.volume_pool(Some(grain.id), &grain.spec));
+        candidate.load.reserve_disk(pool.map(|(name, _)| name), grain.reserved().disk);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Table tests of placement: every refusal, every part of a score, the order, and ties.
 
 use scrap_schema::id::{GrainId, Name, NodeId, TemplateId};
-use scrap_schema::node::{NodeRole, PoolFacts, PoolState, RuntimeKind};
+use scrap_schema::node::{NodeRole, PoolFacts, PoolState, RuntimeKind, VolumePool};
 use scrap_schema::spec::{GrainNetwork, Labels};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
@@ -167,6 +167,32 @@ fn full_and_broken_storage_takes_nothing_new() {
         check(with(PoolState::ReadOnly, 1, true), purpose, "has storage that is read-only");
         let gone = "has storage that is suspended (a disk is gone)";
         check(with(PoolState::Suspended, 1, true), purpose, gone);
+    }
+}
+
+#[test]
+fn volume_is_measured_against_the_pool_that_would_store_it() {
+    const TIB: u64 = 1 << 40;
+    let with = |preferred: &'static str, state, free: u64, is_there: bool| {
+        move |world: &mut TestCluster| {
+            let spec = &mut grain(world, WEB).spec;
+            (spec.pool, spec.resources.disk) = (preferred.parse().ok(), Bytes(2 * TIB));
+            node(world, 2).facts.disk = Bytes(TIB);
+            world.report(2, [].into());
+            let storage = PoolFacts { state, free: Bytes(free * TIB), ..PoolFacts::default() };
+            let volumes = is_there.then_some(WEB).into_iter().collect();
+            let pool = VolumePool { storage, volumes, ..VolumePool::default() };
+            let report = world.observed.nodes.get_mut(&NodeId(2)).unwrap();
+            report.pools.insert("bulk".parse().unwrap(), pool);
+        }
+    };
+    for (change, expected) in [
+        (with("bulk", PoolState::Online, 4, false), ""),
+        (with("bulk", PoolState::Online, 1, false), "needs 1.0 TiB more disk"),
+        (with("other", PoolState::Online, 4, false), "needs 1.0 TiB more disk"),
+        (with("other", PoolState::Faulted, 4, true), "has storage that is faulted"),
+    ] {
+        check(change, PlacementPurpose::Copy, expected);
     }
 }
 

@@ -132,7 +132,7 @@ fn has_room(
     grain: &Grain,
     host: &HostFacts,
 ) -> Result<(), NotAdmitted> {
-    let Some(pool) = &host.pool else { return Ok(()) };
+    let Some(pool) = host.pool_of(grain) else { return Ok(()) };
     if !pool.state.takes_writes() {
         return Err(NotAdmitted::CannotWrite { state: pool.state, what: pool.what.clone() });
     }

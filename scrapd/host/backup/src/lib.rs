@@ -46,7 +46,7 @@ pub struct BackupDirs {
     /// Whether the node runs containers, whose cgroups a nice value of restic does not yield to.
     has_containers: bool,
     /// The ZFS dataset that contains the grains.
-    dataset: Option<String>,
+    datasets: Vec<String>,
 }
 
 impl BackupDirs {
@@ -60,7 +60,7 @@ impl BackupDirs {
             run: run_dir.join("backup"),
             cache: data_dir.join(Self::CACHE),
             has_containers: false,
-            dataset: None,
+            datasets: Vec::new(),
         }
     }
 
@@ -70,15 +70,15 @@ impl BackupDirs {
         Self { has_containers, ..self }
     }
 
-    /// Names the ZFS dataset that contains the grains of the node.
+    /// Names the ZFS datasets that contain the grains and volumes of the node.
     #[must_use]
-    pub fn beside_dataset(self, dataset: Option<String>) -> Self {
-        Self { dataset, ..self }
+    pub fn beside_datasets(self, datasets: Vec<String>) -> Self {
+        Self { datasets, ..self }
     }
 
     /// Returns whether a directory shares a disk with the system, the data folder or the grains of the node.
     pub async fn is_on_own_disk(&self, directory: &str) -> bool {
-        own_disk::is_on_own_disk(directory, &self.cache, self.dataset.as_deref()).await
+        own_disk::is_on_own_disk(directory, &self.cache, &self.datasets).await
     }
 
     /// Removes the keys that an earlier daemon has left.

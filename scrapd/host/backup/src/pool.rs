@@ -36,7 +36,7 @@ pub(super) struct PoolTarget {
 
 fn zfs_backend(datasets: &AnyDatasets) -> Result<&ZfsDatasets> {
     match datasets {
-        AnyDatasets::Zfs(zfs) => Ok(zfs),
+        AnyDatasets::Zfs(pools) => Ok(pools.main()),
         AnyDatasets::Dir(_) | AnyDatasets::Mem(_) => Err(TargetErrorKind::Other.error(
             "this node does not store its grains on ZFS, so it can only use restic targets",
         )),

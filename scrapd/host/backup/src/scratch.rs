@@ -34,7 +34,7 @@ impl Scratch {
     pub async fn create(datasets: &AnyDatasets) -> Result<Self> {
         let name = format!("scratch-{:016x}", random()?);
         match datasets {
-            AnyDatasets::Zfs(zfs) => Ok(Self::of(zfs.create_temporary(&name).await?)),
+            AnyDatasets::Zfs(pools) => Ok(Self::of(pools.main().create_temporary(&name).await?)),
             AnyDatasets::Dir(dir) => {
                 let path = dir.temporary_path(&name);
                 let created = DirBuilder::new().recursive(true).mode(0o700).create(&path);

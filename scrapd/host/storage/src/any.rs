@@ -20,7 +20,7 @@ use crate::datasets::{
 };
 use crate::dir::DirDatasets;
 use crate::mem::MemDatasets;
-use crate::zfs::ZfsDatasets;
+use crate::zfs::ZfsPools;
 
 /// A dataset backend.
 #[derive(Debug, Clone)]
@@ -29,8 +29,8 @@ pub enum AnyDatasets {
     Dir(DirDatasets),
     /// In memory.
     Mem(MemDatasets),
-    /// In a ZFS pool.
-    Zfs(ZfsDatasets),
+    /// In ZFS pools.
+    Zfs(ZfsPools),
 }
 
 impl AnyDatasets {
@@ -47,9 +47,27 @@ impl AnyDatasets {
     #[must_use]
     pub fn lacks_idmap(&self) -> Option<String> {
         match self {
-            Self::Zfs(datasets) => datasets.lacks_idmap(),
+            Self::Zfs(pools) => pools.main().lacks_idmap(),
             Self::Dir(_) | Self::Mem(_) => None,
         }
+    }
+
+    /// Returns the pools, if the backend is ZFS.
+    #[must_use]
+    pub fn pools(&self) -> Option<&ZfsPools> {
+        match self {
+            Self::Zfs(pools) => Some(pools),
+            Self::Dir(_) | Self::Mem(_) => None,
+        }
+    }
+
+    /// Returns the part of the storage that has the data of a grain. Temporary datasets for this data fit only there.
+    ///
+    /// # Errors
+    /// Returns an error if that pool is not available.
+    pub fn beside(&self, grain: GrainId) -> datasets::Result<Self> {
+        let pool = self.pools().map(|pools| pools.of(grain)).transpose()?;
+        Ok(pool.map_or_else(|| self.clone(), |pool| Self::Zfs(pool.into())))
     }
 
     /// Returns the name of the backend in the configuration. `None` if the data is in memory only.

@@ -18,6 +18,7 @@ mod children;
 mod encryption;
 mod full;
 mod manual_changes;
+mod pools;
 mod promotion;
 mod stalls;
 mod streams;

@@ -3,10 +3,11 @@
 use scrap_decide::explain::health::{ViewInput, node_device_views, node_state, shutdown_waits_for};
 use scrap_decide::placement::loads;
 use scrap_decide::state::cluster::{Grain, Node};
-use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView};
+use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView, VolumePoolView};
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::manifest::API_VERSION;
+use scrap_schema::node::VolumePool;
 use scrap_schema::unit::Span;
 
 /// Returns the view of a node.
@@ -26,11 +27,17 @@ pub(crate) fn node(input: &ViewInput<'_>, node: &Node) -> NodeView {
 }
 
 fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
-    let load = loads(input.cluster, None).get(&node.id).copied().unwrap_or_default();
+    let load = loads(input.cluster, input.observed, None).remove(&node.id).unwrap_or_default();
     let report = input.observed.nodes.get(&node.id);
     let silent = report.map(|report| input.now.boot.since(report.last));
     // A new leader has no report of a node that went offline before, but the replicated state has the time of the last.
     let silent = silent.or_else(|| Some(input.now.wall.since(node.liveness.last_contact()?)));
+    let pool = |(name, pool): (&Name, &VolumePool)| VolumePoolView {
+        name: name.clone(),
+        dataset: pool.dataset.clone(),
+        storage: pool.storage.clone(),
+        volumes: names(input, |it| pool.volumes.contains(&it.id)),
+    };
     NodeStatus {
         state: node_state(node),
         role: node.role,
@@ -39,6 +46,7 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         facts: node.facts.clone(),
         usage: report.map(|report| report.usage),
         pool: report.and_then(|report| report.pool.clone()),
+        pools: report.into_iter().flat_map(|it| &it.pools).map(pool).collect(),
         disks: report.map(|report| report.disks.clone()).unwrap_or_default(),
         encryption: report.and_then(|report| report.encryption.clone()),
         network: report.map(|report| report.network.clone()).unwrap_or_default(),

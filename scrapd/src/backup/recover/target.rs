@@ -69,7 +69,9 @@ pub async fn from_target(
         let hint = "check the location and the recovery key; a manifest with `kind: BackupTarget` can add a login";
         BackupError::new(error.what).with_hint(hint)
     };
-    let open = OpenTarget::open_with(local, &local.name, access).await.map_err(without_hint)?;
+    let open = OpenTarget::open_with(local, &local.host.datasets, &local.name, access)
+        .await
+        .map_err(without_hint)?;
     let prepared = async {
         let stored = open.target.list().await.map_err(|error| without_hint(open.explain(error)))?;
         let mut source = source::choose(local, &open, &stored, &body).await?;

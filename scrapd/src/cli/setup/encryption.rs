@@ -63,15 +63,19 @@ impl NewDiskKey {
     }
 }
 
-/// Returns the root dataset if it exists without encryption. Returns an error if ZFS must not encrypt it.
-async fn plain_root(config: &Config) -> anyhow::Result<Option<EncryptedRoot>> {
-    let Some(name) = config.root_dataset() else { return Ok(None) };
-    let root = EncryptedRoot::new(name);
-    if let Some(why) = root.obstacle().await? {
-        let hint = "install OpenZFS 2.2.8, 2.3.3 or later and reboot, or encrypt the disks with LUKS instead";
-        return Err(usage(format!("cannot encrypt `{name}`: {why}"), hint));
+/// Returns the root datasets that exist without encryption. Returns an error if ZFS must not encrypt them.
+async fn plain_roots(config: &Config) -> anyhow::Result<Vec<EncryptedRoot>> {
+    let mut plain = Vec::new();
+    for root in config.root_datasets().map(EncryptedRoot::new) {
+        if let Some(why) = root.obstacle().await? {
+            let hint = "install OpenZFS 2.2.8, 2.3.3 or later and reboot, or encrypt the disks with LUKS instead";
+            return Err(usage(format!("cannot encrypt `{}`: {why}", root.name()), hint));
+        }
+        if root.state().await? == RootState::Plain {
+            plain.push(root);
+        }
     }
-    Ok((root.state().await? == RootState::Plain).then_some(root))
+    Ok(plain)
 }
 
 /// The key of an interrupted `init` or `join` does not count, because the next attempt removes it.
@@ -89,7 +93,7 @@ pub(in crate::cli) async fn check_storage(
         let hint = "omit `--encrypt`. `scrapd encrypt` changes what unlocks it";
         return Err(usage("this machine has a disk key already", hint));
     }
-    if let Some((_, name)) = plain_root(config).await?.zip(config.root_dataset()) {
+    if let Some(name) = plain_roots(config).await?.first().map(EncryptedRoot::name) {
         let hint = format!(
             "choose a new `--dataset`. To keep its data, omit `--encrypt`, and convert the node later: {GUIDE}"
         );
@@ -115,8 +119,8 @@ async fn check_needs_no_key(config: &Config) -> anyhow::Result<()> {
 /// Encrypts an existing node, or replaces the sources of an encrypted one. Can be repeated after an interruption.
 pub(in crate::cli) async fn encrypt(config: &Config, sources: &[KeySource]) -> anyhow::Result<()> {
     let identity = NodeIdentity::of_daemon(config)?;
-    let (files, root) = (unlock::open_files(config).await?, plain_root(config).await?);
-    let converts = files.disk_key().is_none() || root.is_some();
+    let (files, roots) = (unlock::open_files(config).await?, plain_roots(config).await?);
+    let converts = files.disk_key().is_none() || !roots.is_empty();
     let remedy = format!("run `scrapctl node drain {}` and `service scrapd stop`", identity.name);
     let _data_dir = converts.then(|| lock(config, remedy)).transpose()?;
     if converts && config.root_dataset().is_some() {
@@ -128,10 +132,12 @@ pub(in crate::cli) async fn encrypt(config: &Config, sources: &[KeySource]) -> a
     // The key comes first. A daemon without it would create another plain root.
     new.store(config)?;
     files.with_disk_key(Some(key)).encrypt_private_keys()?;
-    if let Some(root) = root {
-        let images = AppFiles::folder_of(config);
-        AppFiles::remove_all(&images)
-            .with_context(|| format!("cannot empty `{}`", images.display()))?;
+    for root in roots {
+        if Some(root.name()) == config.root_dataset() {
+            let images = AppFiles::folder_of(config);
+            AppFiles::remove_all(&images)
+                .with_context(|| format!("cannot empty `{}`", images.display()))?;
+        }
         let kept = root.move_away().await.context("cannot rename the unencrypted datasets")?;
         print_line(format!(
             "the unencrypted copies stay in {kept}; `scrapctl status` shows how to erase them"
@@ -154,6 +160,13 @@ pub(in crate::cli) async fn replace_key(
     let missing = || usage("this node has no disk key", "omit `--new-key`");
     let slots = KeySlots::find(&config.data_dir)?.ok_or_else(missing)?;
     let _data_dir = lock(config, "run `service scrapd stop`".to_owned())?;
+    let roots = Vec::from_iter(config.root_datasets().map(EncryptedRoot::new));
+    for root in &roots {
+        if root.state().await? == RootState::Missing {
+            let why = format!("dataset `{}` is missing, so it would keep the old key", root.name());
+            return Err(refusal(why, "import its pool, or remove it from the configuration"));
+        }
+    }
     let present = unlock::disk_key(config, &slots).await?;
     let (earlier, key) = match slots.earlier_key(&present) {
         Some(earlier) => (earlier, present),
@@ -162,11 +175,12 @@ pub(in crate::cli) async fn replace_key(
     let new = NewDiskKey::bind(key.clone(), sources).await?;
     NewDiskKey { slots: new.slots.replacing(&earlier, &key)?, key: key.clone() }.store(config)?;
     Files::of(&config.data_dir).with_disk_key(Some(key.clone())).replace_disk_key(&earlier)?;
-    if let Some(root) = config.root_dataset().map(EncryptedRoot::new)
-        && matches!(root.state().await?, RootState::Encrypted { .. })
-        && root.has_key(&earlier.for_datasets()).await?
-    {
-        root.change_key(&earlier.for_datasets(), &key.for_datasets()).await?;
+    for root in roots {
+        if matches!(root.state().await?, RootState::Encrypted { .. })
+            && root.has_key(&earlier.for_datasets()).await?
+        {
+            root.change_key(&earlier.for_datasets(), &key.for_datasets()).await?;
+        }
     }
     let description = new.describe(config);
     new.store(config)?;

@@ -126,6 +126,7 @@ fn container_hash(grain: &Grain) -> String {
         secrets: _,
         resources: _,
         adopt: _,
+        pool: _,
         ingress: _,
         egress: _,
         health: _,

@@ -25,7 +25,7 @@ use crate::local::LocalNode;
 use crate::local::agent_state::expected_copy::ExpectedCopy;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::rescan::{ChangedBy, rescan_dataset};
-use crate::local::datasets::{hold_snapshot, read_dataset, set_role};
+use crate::local::datasets::{choose_pool, hold_snapshot, read_dataset, set_role};
 use crate::local::stream_limiter::{self, StreamPermit};
 use crate::logging::BoxError;
 use crate::peer::messages::{OfferBody, PoolFeatures, StreamReceipt};
@@ -142,7 +142,7 @@ where
 /// Returns the features that streams to this node may use.
 pub async fn pool_features(local: &LocalNode) -> PoolFeatures {
     match &local.host.datasets {
-        AnyDatasets::Zfs(zfs) => zfs.stream_features().await,
+        AnyDatasets::Zfs(zfs) => zfs.main().stream_features().await,
         AnyDatasets::Dir(_) | AnyDatasets::Mem(_) => None,
     }
 }
@@ -243,6 +243,9 @@ where
     let incoming =
         Incoming { resumed, is_final_increment, ..Incoming::new(offer.epoch, offer.from) };
     let taken = async move {
+        if incoming.from.is_none() {
+            choose_pool(local, grain).await?;
+        }
         let taken = local.host.datasets.receive(grain, incoming, &mut end).await;
         // The writing side of the pipe gets an error if it has more data.
         drop(end);

@@ -7,8 +7,8 @@ use scrap_host::os::processes::Usage;
 use scrap_host::runtime::{Listing, StopOutcome};
 use scrap_host::storage::datasets::Dataset;
 use scrap_schema::egress::EgressDrops;
-use scrap_schema::id::{Epoch, GrainId, NodeId, TemplateId};
-use scrap_schema::node::{PoolFacts, RenewalAnswer};
+use scrap_schema::id::{Epoch, GrainId, Name, NodeId, TemplateId};
+use scrap_schema::node::{PoolFacts, RenewalAnswer, VolumePool};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::Limits;
 use scrap_schema::time::{BootTime, Timestamp};
@@ -69,6 +69,10 @@ pub enum Update {
     Network(Vec<String>, BTreeMap<GrainId, EgressDrops>),
     /// The state of the storage.
     Pool(PoolFacts),
+    /// The state of a pool for volumes.
+    VolumePool(Name, VolumePool),
+    /// Volumes whose pool has not been available since this time.
+    Lost(BTreeSet<GrainId>, BootTime),
     /// Whether the storage has failed, according to an answer of its tools.
     StorageFailed(bool),
     /// The snapshots of a copy.

@@ -73,6 +73,7 @@ function HeadFacts({ grain }: { grain: Grain }) {
       {isVolume(grain)
         ? <span>Volume, {usedSpace(status, spec.resources?.disk)} used</span>
         : <span>{spec.app ? 'Application' : `Template ${spec.template ?? ''}`}</span>}
+      {spec.pool && <span>Prefers pool {spec.pool}</span>}
       {spec.adopt && <span>Adopted from <bdi>{spec.adopt.dataset}</bdi> on {spec.adopt.node}</span>}
       {status.children && <span>Contains <Names names={status.children.map((it) => it.name)} /></span>}
       <LabelList labels={metadata.labels} />

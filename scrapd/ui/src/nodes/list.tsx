@@ -28,7 +28,7 @@ function Share({ used, total }: { used: number; total: number }) {
   return <Meter share={used / total}>{size(used)} <span class="dim">of {size(total)}</span></Meter>;
 }
 
-export function Pool({ node: { status: { pool } } }: { node: Node }) {
+export function Pool({ pool }: { pool: Node['status']['pool'] }) {
   if (!pool?.state) return UNKNOWN;
   if (pool.state !== 'online' || pool.errors || pool.what) {
     const errors = pool.errors ? `, ${count(pool.errors, 'error')}` : '';
@@ -61,7 +61,7 @@ export function NodesCard() {
             { head: 'CPU', class: 'wide', cell: cpu },
             { head: 'Memory reserved', class: 'wide', cell: memory },
             { head: 'Storage', cell: storage },
-            { head: 'Pool', class: 'wide text', cell: (it) => <Pool node={it} /> },
+            { head: 'Pool', class: 'wide text', cell: (it) => <Pool pool={it.status.pool} /> },
           ]} />
         )}
       </Loaded>

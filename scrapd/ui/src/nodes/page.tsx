@@ -63,6 +63,19 @@ function Devices({ rows }: { rows: Schemas['NodeDeviceView'][] }) {
   );
 }
 
+function VolumePools({ rows }: { rows: Schemas['VolumePoolView'][] }) {
+  return (
+    <Card title="Pools for volumes">
+      <Table rows={rows} id={(it) => it.name} empty="" columns={[
+        { head: 'Pool', class: 'text', cell: (it) => <><b>{it.name}</b> <bdi class="dim">{it.dataset}</bdi></> },
+        { head: 'State', class: 'text', cell: (it) => <Pool pool={it.storage} /> },
+        { head: 'Free', class: 'num', cell: (it) => it.storage.free && size(it.storage.free) },
+        { head: 'Stores', class: 'wide text', cell: (it) => <Names names={it.volumes} /> },
+      ]} />
+    </Card>
+  );
+}
+
 function Summary({ node }: { node: Node }) {
   const { metadata: { name }, status } = node;
   const { facts, reserved, pool, battery, cannotWriteVolumes } = status;
@@ -77,11 +90,12 @@ function Summary({ node }: { node: Node }) {
         <GrainTable rows={own} empty="The node owns no grain." />
       </Card>
       <VolumesCard rows={useResource(volumes).data?.filter((it) => it.status.node === name) ?? []} />
+      {status.pools && <VolumePools rows={status.pools} />}
       {status.disks && <DisksCard rows={status.disks} />}
       {status.devices && <Devices rows={status.devices} />}
       <Card title="Machine">
         <Facts facts={[
-          ['Pool', <Pool node={node} />],
+          ['Pool', <Pool pool={pool} />],
           ['Free storage', pool?.free && size(pool.free)],
           ['Unlocked by', status.encryption?.sources?.join(', ')],
           ['Not encrypted', status.encryption?.plain?.map((it) => it.name).join(', ')],

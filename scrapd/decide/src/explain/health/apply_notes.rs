@@ -39,6 +39,7 @@ pub fn apply_notes(
             ApplyItem::Grain { definition, .. } => {
                 policies.insert(&definition.spec.policy);
                 notes.extend(unknown_preferred_node(before, definition));
+                notes.extend(unused_pool(input, before, definition));
                 notes.extend(super::shared::apply_notes(before, items, definition));
                 notes.extend(match action == ApplyAction::Created {
                     true => removed_data(before, &definition.name, exist),
@@ -58,6 +59,25 @@ pub fn apply_notes(
     }
     notes.extend(policies.into_iter().filter_map(|policy| missing_nodes(before, items, policy)));
     notes
+}
+
+/// Warns if the `pool` of a volume has no effect on its data.
+fn unused_pool(
+    input: &ViewInput<'_>,
+    before: &Cluster,
+    volume: &GrainDefinition,
+) -> Option<String> {
+    let (name, pool) = (&volume.name, &volume.spec.pool);
+    let is_known =
+        |pool: &&Name| input.observed.nodes.values().any(|it| it.pools.contains_key(pool));
+    if let Some(pool) = pool.as_ref().filter(|it| !is_known(it)) {
+        return Some(format!(
+            "no node has pool {pool}, so volume {name} stays in the main pools: docs/pools.md"
+        ));
+    }
+    before.grain_named(name).filter(|it| it.has_dataset && it.spec.pool != *pool).map(|_| {
+        format!("only new copies of volume {name} change their pool: docs/pools.md#move-a-volume-to-another-pool")
+    })
 }
 
 /// Describes a preferred node that is no member. This is allowed, because the node can join later.

@@ -18,7 +18,7 @@ const WORN_DEFECTS: u64 = 10;
 /// Returns one reason for all failing disks of a node. Disks are replaced one at a time, so the hint concerns the most
 /// urgent one.
 pub(super) fn reason(input: &ViewInput<'_>, node: &Node) -> Option<Finding> {
-    let NodeReport { disks, pool, .. } = input.observed.nodes.get(&node.id)?;
+    let NodeReport { disks, pool: main, pools, .. } = input.observed.nodes.get(&node.id)?;
     let mut failing = Vec::from_iter(disks.iter().filter(|it| it.health == DiskHealth::Failing));
     failing.sort_by_key(|disk| match disk.member.as_ref().map(|it| (it.role, it.is_open())) {
         Some((MemberRole::Essential, true)) | None => 0,
@@ -26,10 +26,16 @@ pub(super) fn reason(input: &ViewInput<'_>, node: &Node) -> Option<Finding> {
         Some((MemberRole::Essential | MemberRole::Redundant, false)) => 2,
         Some((MemberRole::Redundant, true) | (MemberRole::Optional, _)) => 3,
     });
-    let is_suspended = pool.as_ref().is_some_and(|it| it.state == PoolState::Suspended);
+    let is_suspended = |pool: &str| {
+        let other = pools.values().find(|it| it.dataset.split('/').next() == Some(pool));
+        other
+            .map(|it| &it.storage)
+            .or(main.as_ref())
+            .is_some_and(|it| it.state == PoolState::Suspended)
+    };
     let first = failing.first()?;
     let hint = Some(match &first.member {
-        Some(PoolMember { pool, .. }) if is_suspended => format!(
+        Some(PoolMember { pool, .. }) if is_suspended(pool) => format!(
             "check the cables, and run `zpool clear {pool}` on {}. If the disk is broken, follow {GUIDE}",
             node.name
         ),
@@ -105,8 +111,10 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         let (name, Some(report)) = (&node.name, input.observed.nodes.get(&node.id)) else {
             continue;
         };
-        if let Some(percent) = report.pool.as_ref().and_then(|pool| pool.resilvered_percent) {
-            let text = format!("the pool of node {name} is being resilvered: {percent} % done");
+        for (pool, facts) in report.all_pools() {
+            let Some(percent) = facts.resilvered_percent else { continue };
+            let pool = pool.map_or_else(|| "the pool".to_owned(), |name| format!("pool {name}"));
+            let text = format!("{pool} of node {name} is being resilvered: {percent} % done");
             all.push(about_node(FindingCode::Resilvering, name, text));
         }
         for disk in report.disks.iter().filter(|it| it.health != DiskHealth::Failing) {

@@ -2,11 +2,13 @@
 
 use scrap_schema::api::NodeState;
 use scrap_schema::codes::FindingCode;
+use scrap_schema::id::Name;
 use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::unit::{Bytes, Span};
 
 use super::input::ViewInput;
 use crate::facts::observed::NodeReport;
+use crate::facts::pools;
 use crate::leader::drain::STABLE_AFTER;
 use crate::state::cluster::{Liveness, Node};
 
@@ -85,7 +87,8 @@ pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingC
         (FindingCode::NodeFlapping, text)
     }));
     let Some(report) = input.observed.nodes.get(&node.id) else { return reasons };
-    if let Some(pool) = &report.pool {
+    for (name, pool) in report.all_pools() {
+        let storage = format!("{} of node {}", pools::describe(name), node.name);
         let what = pool.what.as_ref().map_or_else(String::new, |what| format!(": {what}"));
         let state = match pool.state {
             PoolState::Online if pool.errors > 0 => Some("has errors".to_owned()),
@@ -95,14 +98,14 @@ pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingC
             | PoolState::Suspended
             | PoolState::Faulted => Some(format!("is {}", pool.state)),
         };
-        let text = state.map(|state| format!("the storage of node {} {state}{what}", node.name));
+        let text = state.map(|state| format!("{storage} {state}{what}"));
         reasons.extend(text.map(|text| (FindingCode::StorageFault, text)));
         if let Some(percent) = pool.percent().filter(|_| pool.is_full()) {
-            let reserve = super::space::describe_reserve(input.cluster, node.id);
-            let history = largest_history(input, report, pool).unwrap_or_default();
+            let reserve = super::space::describe_reserve(input, node.id, name);
+            let history = largest_history(input, report, (name, pool)).unwrap_or_default();
+            let stored = if name.is_some() { "volumes" } else { "grains" };
             let text = format!(
-                "the storage of node {} is {percent} % full: it accepts no new grains and no updates of copies{reserve}{history}",
-                node.name
+                "{storage} is {percent} % full: it accepts no new {stored} and no updates of copies{reserve}{history}"
             );
             reasons.push((FindingCode::StorageFull, text));
         }
@@ -124,10 +127,15 @@ pub(super) fn host_problems(input: &ViewInput<'_>, node: &Node) -> Vec<(FindingC
     reasons
 }
 
-/// Describes the grain whose snapshots use the most space on a node, if that is more than a tenth of the used space.
-fn largest_history(input: &ViewInput<'_>, report: &NodeReport, pool: &PoolFacts) -> Option<String> {
+/// Describes the grain whose snapshots use the most space in a pool, if that is more than a tenth of the used space.
+fn largest_history(
+    input: &ViewInput<'_>,
+    report: &NodeReport,
+    (name, pool): (Option<&Name>, &PoolFacts),
+) -> Option<String> {
     let histories = report.grains.iter().filter_map(|(grain, found)| {
-        let data = found.data.as_ref()?;
+        let place = pools::volume_pool(&report.pools, Some(*grain), None).map(|(name, _)| name);
+        let data = found.data.as_ref().filter(|_| place == name)?;
         Some((Bytes(data.used.0.saturating_sub(data.live().0)), *grain))
     });
     let (history, grain) = histories.max().filter(|(history, _)| history.0 > pool.used.0 / 10)?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId, TemplateId};
-use scrap_schema::node::{DatasetRole, PoolFacts};
+use scrap_schema::node::{DatasetRole, PoolFacts, VolumePools};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::spec::Limits;
 use scrap_schema::time::{BootTime, Timestamp};
@@ -13,6 +13,7 @@ use super::actions::ActionLock;
 use super::copies::CopyFacts;
 use super::gate::GateFacts;
 use super::lease::Lease;
+use crate::facts::pools::volume_pool;
 use crate::state::cluster::{Cluster, Grain};
 
 /// Facts about this host, which the agent collects. All of them are on stable storage or have been measured recently.
@@ -49,6 +50,8 @@ pub struct HostFacts {
     pub templates: BTreeMap<TemplateId, Guid>,
     /// State of the storage; `None`: not read yet.
     pub pool: Option<PoolFacts>,
+    /// The other pools.
+    pub pools: VolumePools,
     /// Locks of the actions in progress.
     pub busy: BTreeSet<ActionLock>,
     /// Locks whose last action failed.
@@ -86,6 +89,21 @@ impl HostFacts {
     pub(crate) fn head(&self, me: NodeId, grain: &Grain) -> Option<&DataFacts> {
         let data = self.data.get(&grain.id).filter(|_| grain.owner == Some(me));
         data.filter(|data| data.role == DatasetRole::Owner && data.epoch == grain.epoch)
+    }
+
+    /// Returns the state of the pool that has the data of a grain, or would get it.
+    pub(crate) fn pool_of(&self, grain: &Grain) -> Option<&PoolFacts> {
+        let preferred = grain.spec.pool.as_ref().filter(|_| {
+            !self.data.contains_key(&grain.id) && self.orphans.keys().all(|it| it.0 != grain.id)
+        });
+        let other = volume_pool(&self.pools, Some(grain.id), preferred);
+        other.map(|(_, pool)| &pool.storage).or(self.pool.as_ref())
+    }
+
+    /// Returns whether the data of a grain is in another pool than the main one.
+    #[must_use]
+    pub fn is_in_volume_pool(&self, grain: GrainId) -> bool {
+        volume_pool(&self.pools, Some(grain), None).is_some()
     }
 
     /// Returns the newest snapshot of a grain's dataset.

@@ -20,9 +20,11 @@ impl Growth {
     /// Time after which a leader has an estimate for each node that is online.
     pub(crate) const KNOWN_AFTER: Span = Span::from_ms(SAMPLE_EVERY.ms() * SAMPLES_MIN as u64);
 
-    pub(crate) fn record(&mut self, pool: Option<&PoolFacts>, now: BootTime) {
+    pub(crate) fn record(&mut self, pool: &PoolFacts, now: BootTime) {
         let is_due = self.0.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_EVERY);
-        let Some(pool) = pool.filter(|pool| is_due && pool.percent().is_some()) else { return };
+        if !is_due || pool.percent().is_none() {
+            return;
+        }
         if self.0.len() == SAMPLES_MAX {
             self.0.pop_front();
         }
@@ -56,7 +58,7 @@ mod tests {
             let used = used_at(minute / 60);
             let (used, free) = (Bytes(used), Bytes(1000 - used));
             let pool = PoolFacts { used, free, ..PoolFacts::default() };
-            growth.record(Some(&pool), BootTime(minute * 60_000));
+            growth.record(&pool, BootTime(minute * 60_000));
         }
         growth.full_in().map(|left| left.ms() / 3_600_000)
     }

@@ -2,9 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_schema::id::{BootId, Epoch, GrainId};
-use scrap_schema::node::{DiskFacts, GrainReport, NodeEncryption, NodeUsage, PoolFacts, Renewal};
+use scrap_schema::id::{BootId, Epoch, GrainId, Name};
+use scrap_schema::node::{
+    DiskFacts, GrainReport, NodeEncryption, NodeUsage, PoolFacts, Renewal, VolumePool, VolumePools,
+};
+use scrap_schema::spec::GrainSpec;
 use scrap_schema::time::{BootTime, Now, Timestamp};
+
+use crate::facts::pools::volume_pool;
 
 /// The newest report of a node.
 #[derive(Debug, Clone, PartialEq)]
@@ -23,6 +28,8 @@ pub struct NodeReport {
     pub usage: NodeUsage,
     /// State of its storage.
     pub pool: Option<PoolFacts>,
+    /// Its other pools.
+    pub pools: VolumePools,
     /// Its disks.
     pub disks: Vec<DiskFacts>,
     /// `None`: it has no disk key.
@@ -48,6 +55,30 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    /// Returns all pools with their names. The main pool has none.
+    pub(crate) fn all_pools(&self) -> impl Iterator<Item = (Option<&Name>, &PoolFacts)> {
+        let others = self.pools.iter().map(|(name, pool)| (Some(name), &pool.storage));
+        self.pool.iter().map(|pool| (None, pool)).chain(others)
+    }
+
+    /// Returns the pool that has the data of a grain, or would get it. `None`: the main pool.
+    pub(crate) fn volume_pool(
+        &self,
+        grain: Option<GrainId>,
+        spec: &GrainSpec,
+    ) -> Option<(&Name, &VolumePool)> {
+        let has_data = |grain| {
+            self.grains.get(&grain).is_some_and(|it| it.data.is_some())
+                || self.orphans.iter().flatten().any(|it| it.0 == grain)
+        };
+        volume_pool(&self.pools, grain, spec.pool.as_ref().filter(|_| !grain.is_some_and(has_data)))
+    }
+
+    /// Returns the state of that pool.
+    pub(crate) fn pool_of(&self, grain: Option<GrainId>, spec: &GrainSpec) -> Option<&PoolFacts> {
+        self.volume_pool(grain, spec).map(|(_, pool)| &pool.storage).or(self.pool.as_ref())
+    }
+
     pub(super) fn new(renewal: &Renewal, now: Now) -> Self {
         Self {
             boot: renewal.boot,
@@ -57,6 +88,7 @@ impl NodeReport {
             received: now.wall,
             usage: renewal.usage,
             pool: renewal.pool.clone(),
+            pools: renewal.pools.clone(),
             disks: Vec::new(),
             encryption: renewal.encryption.clone(),
             network: renewal.network.clone(),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::node::{DataReport, POOL_FULL_PERCENT};
 use scrap_schema::spec::Amounts;
 
@@ -99,13 +99,20 @@ impl Observed {
                 spare.cpu -= i128::from(reserved.cpu.0);
                 spare.memory -= i128::from(reserved.memory.0);
             }
-            for node in storing_nodes(grain).filter(|_| grain.trashed_until.is_none()) {
+            let is_in_main_pool = |node: &NodeId| self.volume_pool(*node, grain).is_none();
+            let nodes = storing_nodes(grain).filter(is_in_main_pool);
+            for node in nodes.filter(|_| grain.trashed_until.is_none()) {
                 let unused = reserved.disk.0.saturating_sub(self.files(node, grain));
                 let spare = spares.entry(node).or_default();
                 spare.disk = spare.disk.map(|disk| disk - i128::from(unused));
             }
         }
         spares
+    }
+
+    /// Returns the pool of a node that has the data of a grain, or would get it. `None`: the main pool.
+    pub(crate) fn volume_pool(&self, node: NodeId, grain: &Grain) -> Option<&Name> {
+        Some(self.nodes.get(&node)?.volume_pool(Some(grain.id), &grain.spec)?.0)
     }
 
     /// Returns the size of the files that a node has of a grain.

@@ -204,7 +204,8 @@ pub(crate) fn report_stalled_copies(view: PlannerInput<'_>, grain: &Grain, plan:
     }
     for node in grain.standbys.iter().copied().filter(|node| view.is_online(*node)) {
         let name = || view.cluster.node_name(node);
-        let pool = view.observed.nodes.get(&node).and_then(|report| report.pool.as_ref());
+        let report = view.observed.nodes.get(&node);
+        let pool = report.and_then(|report| report.pool_of(Some(grain.id), &grain.spec));
         let limit = pool_limit(view.cluster, grain, view.observed.data(node, grain.id).is_some());
         let stopped = pool.and_then(|pool| match (pool.state.takes_writes(), pool.percent()) {
             (false, _) => Some(format!("its storage is {}", pool.state)),

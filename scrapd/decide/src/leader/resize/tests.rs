@@ -107,7 +107,7 @@ fn reservation_follows_the_use_with_hysteresis() {
     ] {
         let row = format!("{seconds} s with {cpu} and {memory}");
         assert_eq!(run(&mut world, seconds, &using(cpu, memory, 0)), commands, "{row}");
-        let load = loads(&world.cluster, Some(OTHER))[&NodeId(1)];
+        let load = &loads(&world.cluster, &world.observed, Some(OTHER))[&NodeId(1)];
         assert_eq!((load.cpu.0, load.memory.0 / MIB), expected, "{row}");
     }
 }

@@ -56,7 +56,7 @@ fn fork(
 ) -> Option<HostAction> {
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
     let orphaned = context.host.orphans.get(&from);
-    let free = context.host.pool.as_ref().map(|pool| pool.free);
+    let free = context.host.pool_of(context.grain).map(|pool| pool.free);
     let (from, orphan) = (from.0, Some(from.1));
     let why = match (orphaned, snapshot) {
         // All data is copied, because a fork must not depend on the orphan.

@@ -144,6 +144,7 @@ pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
         volumes: Vec::new(),
         devices: Vec::new(),
         adopt: None,
+        pool: None,
         running,
         ..spec
     }

@@ -32,6 +32,7 @@ pub(crate) fn changes_needing_restart(
         volumes,
         devices,
         adopt: _,
+        pool: _,
         template: _,
         ingress: _,
         egress: _,

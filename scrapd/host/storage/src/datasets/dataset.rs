@@ -18,7 +18,27 @@ pub enum DatasetId {
     Template(TemplateId),
 }
 
+impl From<GrainId> for DatasetId {
+    fn from(grain: GrainId) -> Self {
+        Self::Grain(grain)
+    }
+}
+
+impl From<TemplateId> for DatasetId {
+    fn from(template: TemplateId) -> Self {
+        Self::Template(template)
+    }
+}
+
 impl DatasetId {
+    /// Returns the grain whose data this is.
+    pub(crate) fn grain(self) -> Option<GrainId> {
+        match self {
+            Self::Grain(grain) | Self::Orphan(grain, _) => Some(grain),
+            Self::Template(_) => None,
+        }
+    }
+
     /// Parses the two parts of the displayed name of a dataset.
     pub(crate) fn parse(parent: &str, name: &str) -> Option<Self> {
         match parent {

@@ -29,7 +29,7 @@ impl DatasetError {
     }
 
     /// Returns a function that adds an operation on the whole storage to a cause.
-    pub(crate) fn of_storage(work: &'static str) -> impl Fn(Cause) -> Self + Copy {
+    pub fn of_storage(work: &'static str) -> impl Fn(Cause) -> Self + Copy {
         move |cause| Self { work, dataset: None, cause }
     }
 
@@ -131,12 +131,15 @@ pub enum Cause {
     Permission(String),
     /// The pool is not imported or does not exist.
     #[error(
-        "{pool} does not exist: import the pool (`zpool import`), or correct `dataset` in the configuration"
+        "{pool} does not exist: import the pool (`zpool import`), or correct its name in the configuration"
     )]
     PoolMissing {
         /// Name of the pool or root dataset.
         pool: String,
     },
+    /// The pool of a volume is missing or has failed.
+    #[error("its pool is not available: `scrapctl status` shows the reason")]
+    PoolUnavailable,
     /// The storage is encrypted and its key is not loaded, for example after a reboot. The data is complete.
     #[error(
         "the encryption key of {dataset} is not loaded: run `zfs load-key {key_of}` on this node, or `scrapd unlock` if SCRAP has encrypted it"

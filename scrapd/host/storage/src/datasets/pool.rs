@@ -1,6 +1,6 @@
 //! The health and the space of the storage that holds the datasets.
 
-use scrap_schema::node::PoolState;
+use scrap_schema::node::{PoolFacts, PoolState};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
@@ -21,8 +21,18 @@ pub struct PoolHealth {
     pub what: Option<String>,
 }
 
+impl PoolHealth {
+    /// Returns the facts about storage with this health and space.
+    #[must_use]
+    pub fn with(self, Space { total, free }: Space) -> PoolFacts {
+        let Self { state, errors, scrubbed, busy, resilvered_percent, what } = self;
+        let used = Bytes(total.0.saturating_sub(free.0));
+        PoolFacts { state, errors, used, free, scrubbed, busy, resilvered_percent, what }
+    }
+}
+
 /// Total and free space of the storage that holds the datasets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
     /// Total space.
     pub total: Bytes,

@@ -119,7 +119,7 @@ impl ZfsBackend {
         let is_below = |one: &str, other: &str| format!("{one}/").starts_with(&format!("{other}/"));
         if !is_below(name, pool) {
             return refuse(&format!(
-                "is not in pool {pool}, which has the grains of this node; {instead}"
+                "is in a pool that SCRAP does not use; add that pool to the node (docs/pools.md), {instead}"
             ));
         }
         if is_below(name, root) || is_below(root, name) {

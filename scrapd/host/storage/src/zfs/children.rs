@@ -50,10 +50,7 @@ impl ZfsBackend {
         let incomplete = listing.lines().filter_map(|name| self.names.parse_incoming(name));
         let children: Vec<(GrainId, &str)> = listing
             .lines()
-            .filter_map(|name| match self.names.parse(name.rsplit_once('/')?.0)? {
-                DatasetId::Grain(grain) | DatasetId::Orphan(grain, _) => Some((grain, name)),
-                DatasetId::Template(_) => None,
-            })
+            .filter_map(|name| Some((self.names.parse(name.rsplit_once('/')?.0)?.grain()?, name)))
             .collect();
         let sizes = self.sizes(&children).await?;
         let mut others =

@@ -17,18 +17,18 @@ impl ZfsBackend {
     /// See `Datasets::clone_from`.
     pub(super) async fn make_clone(
         &self,
-        from: DatasetId,
+        (pool, from): (&Self, DatasetId),
         guid: Guid,
         id: DatasetId,
         epoch: Epoch,
         options: DatasetOptions,
     ) -> Result<()> {
-        let begun = self.lock(from).await;
+        let begun = pool.lock(from).await;
         let guard = if id == from { None } else { Some(self.lock(id).await) };
         // In parallel, because a new grain waits for this. The answer about `incoming` is cached.
         let incoming = self.names.incoming(id);
         let (source, existing, _) =
-            tokio::join!(self.get_existing(from), self.find(id), self.dataset_exists(&incoming));
+            tokio::join!(pool.get_existing(from), self.find(id), self.dataset_exists(&incoming));
         let source = source?;
         let snap = source.find_snapshot(guid)?;
         let mut properties = self.owner_properties(id, epoch, options)?;

@@ -21,6 +21,43 @@ use crate::datasets::{
     Incoming, OrphanRequest, OtherDatasets, PoolHealth, Result, Space, Written,
 };
 
+impl ZfsDatasets {
+    /// Works like [`Datasets::mount_in`], for a parent in any pool. `outer` is its path.
+    #[cfg(target_os = "linux")]
+    pub(super) async fn mount_below(
+        &self,
+        grain: GrainId,
+        outer: PathBuf,
+        path: &str,
+    ) -> Result<()> {
+        self.ensure_head_mounted(grain).await?;
+        let (inner, path) = (self.path(grain), PathBuf::from(path));
+        let mount = move || {
+            super::nested::mount(&inner, &outer, &path)
+                .map_err(super::path_error("use", &outer.join(&path)))
+        };
+        self.locked(DatasetId::Grain(grain), "mount", move |_| super::blocking(mount)).await
+    }
+
+    /// Works like [`Datasets::clone_from`], for a source in any pool.
+    pub(super) async fn clone_from_pool(
+        &self,
+        (pool, from): (Self, DatasetId),
+        guid: Guid,
+        to: GrainId,
+        epoch: Epoch,
+        options: DatasetOptions,
+    ) -> Result<()> {
+        // Runs to its end even if the caller stops waiting for it. Takes the locks itself.
+        let inner = Arc::clone(&self.inner);
+        let work = tokio::spawn(async move {
+            inner.make_clone((&pool.inner, from), guid, to.into(), epoch, options).await
+        });
+        let result = work.await.unwrap_or_else(|error| Err(task_error(error)));
+        result.map_err(DatasetError::of("clone", from))
+    }
+}
+
 impl Datasets for ZfsDatasets {
     async fn list(&self) -> Result<Vec<Dataset>> {
         self.inner.remove_released_datasets().await;
@@ -74,13 +111,7 @@ impl Datasets for ZfsDatasets {
 
     #[cfg(target_os = "linux")]
     async fn mount_in(&self, grain: GrainId, parent: GrainId, path: &str) -> Result<()> {
-        self.ensure_head_mounted(grain).await?;
-        let (inner, outer, path) = (self.path(grain), self.path(parent), PathBuf::from(path));
-        let mount = move || {
-            super::nested::mount(&inner, &outer, &path)
-                .map_err(super::path_error("use", &outer.join(&path)))
-        };
-        self.locked(DatasetId::Grain(grain), "mount", move |_| super::blocking(mount)).await
+        self.mount_below(grain, self.path(parent), path).await
     }
 
     async fn set_role(&self, grain: GrainId, role: DatasetRole, epoch: Epoch) -> Result<Dataset> {
@@ -290,13 +321,7 @@ impl Datasets for ZfsDatasets {
         epoch: Epoch,
         options: DatasetOptions,
     ) -> Result<()> {
-        let id = DatasetId::Grain(to);
-        // Runs to its end even if the caller stops waiting for it. Takes the locks itself.
-        let inner = Arc::clone(&self.inner);
-        let work =
-            tokio::spawn(async move { inner.make_clone(from, guid, id, epoch, options).await });
-        let result = work.await.unwrap_or_else(|error| Err(task_error(error)));
-        result.map_err(DatasetError::of("clone", from))
+        self.clone_from_pool((self.clone(), from), guid, to, epoch, options).await
     }
 
     async fn begin_template(&self, template: TemplateId) -> Result<PathBuf> {

@@ -79,14 +79,14 @@ impl EncryptedRoot {
         Ok(recovery.map_or(RootState::Plain, |recovery| RootState::Encrypted { recovery }))
     }
 
-    /// Creates the root if it is missing, loads its key, and mounts the dataset for images at `images`. Does nothing
-    /// with a root that was created without a disk key.
+    /// Creates the root if it is missing, and loads its key. Returns `false` for a root that was created without a disk
+    /// key.
     ///
     /// # Errors
     /// Returns an error if the pool is missing, or if the root has another key.
-    pub async fn open(&self, key: &str, images: &Path) -> Result<()> {
+    pub async fn unlock(&self, key: &str) -> Result<bool> {
         match self.state().await? {
-            RootState::Plain => return Ok(()),
+            RootState::Plain => return Ok(false),
             RootState::Missing => self.create(key).await?,
             // This includes a root that is still unlocked. Its only copy of another key must not be replaced.
             RootState::Encrypted { .. } if !self.has_key(key).await? => {
@@ -95,7 +95,21 @@ impl EncryptedRoot {
             }
             RootState::Encrypted { .. } => self.load_key(key).await?,
         }
-        self.mount_images(images).await
+        Ok(true)
+    }
+
+    /// Works like [`Self::unlock`], and mounts the dataset for images at `images`.
+    ///
+    /// # Errors
+    /// Also returns an error if that dataset cannot be mounted.
+    pub async fn open(&self, key: &str, images: &Path) -> Result<()> {
+        if self.unlock(key).await? { self.mount_images(images).await } else { Ok(()) }
+    }
+
+    /// Returns the name of the dataset.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// Returns `None` if the dataset or its pool is missing.

@@ -17,12 +17,12 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     let ClusterStatus { health, reasons, .. } = cluster_status(input);
     let states = [ClusterHealth::Healthy, ClusterHealth::Degraded, ClusterHealth::Critical];
     let states =
-        states.map(|state| sample([("state", &state.to_string())], u8::from(state == health)));
+        states.map(|state| sample([("state", &*state.to_string())], u8::from(state == health)));
     let help = "1 for the health of the cluster, as scrapctl status shows it";
     metrics.gauge("scrap_cluster_health", help, states);
     let count = |code| reasons.iter().filter(|reason| &reason.code == code).count();
     let codes: BTreeSet<_> = reasons.iter().map(|reason| &reason.code).collect();
-    let codes = codes.into_iter().map(|code| sample([("code", &code.to_string())], count(code)));
+    let codes = codes.into_iter().map(|code| sample([("code", &*code.to_string())], count(code)));
     let help = "Number of reasons of scrapctl status, by code";
     metrics.gauge("scrap_cluster_findings", help, codes);
     let nodes = input.cluster.nodes.values();

@@ -24,8 +24,12 @@ pub(super) struct Sample {
 }
 
 /// Creates a sample. The labels are names of objects or fixed words, which need no escapes.
-pub(super) fn sample<const N: usize>(labels: [(&str, &str); N], value: impl Display) -> Sample {
-    let labels = labels.map(|(key, value)| format!("{key}=\"{value}\"")).join(",");
+pub(super) fn sample<'a>(
+    labels: impl IntoIterator<Item = (&'a str, &'a str)>,
+    value: impl Display,
+) -> Sample {
+    let labels = labels.into_iter().map(|(key, value)| format!("{key}=\"{value}\""));
+    let labels = Vec::from_iter(labels).join(",");
     let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
     Sample { labels, value: value.to_string() }
 }

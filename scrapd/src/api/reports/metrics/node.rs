@@ -29,9 +29,10 @@ pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon, name: &str) {
     add_raft(metrics, daemon);
     add_statistics(metrics, daemon);
     add_copies(metrics, daemon);
-    if let Some(pool) = daemon.agent.with(|state| state.facts.pool.clone()) {
-        add_pool(metrics, name, &pool);
-    }
+    let (main, others) = daemon.agent.with(|it| (it.facts.pool.clone(), it.facts.pools.clone()));
+    let node = ("node", name);
+    let others = others.iter().map(|(name, it)| (vec![node, ("pool", name.as_str())], &it.storage));
+    add_pools(metrics, &Vec::from_iter(main.iter().map(|it| (vec![node], it)).chain(others)));
     add_disks(metrics, name, &daemon.agent.with(|state| state.disks.clone()));
     add_grains(metrics, name, &running_grains(daemon));
 }
@@ -69,7 +70,7 @@ fn add_statistics(metrics: &mut Exposition, daemon: &Daemon) {
     metrics.add_histogram("scrap_failover_duration_seconds", help, &counted.failover_durations);
     let fences = counted.fences.iter().map(|((node, method), count)| {
         let node = daemon.consensus.read(|cluster| cluster.node_name(*node));
-        sample([("node", &node), ("method", method)], count)
+        sample([("node", node.as_str()), ("method", *method)], count)
     });
     metrics.add("scrap_fence_total", Counter, "Proofs that a node is stopped", fences);
 }
@@ -92,7 +93,8 @@ fn add_copies(metrics: &mut Exposition, daemon: &Daemon) {
     metrics.gauge("scrap_replica_last_success_timestamp_seconds", help, contacts);
 }
 
-fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
+/// `pools` contains the labels of each pool.
+fn add_pools(metrics: &mut Exposition, pools: &[(Vec<(&str, &str)>, &PoolFacts)]) {
     let states = [
         PoolState::Online,
         PoolState::Degraded,
@@ -100,18 +102,28 @@ fn add_pool(metrics: &mut Exposition, node: &str, pool: &PoolFacts) {
         PoolState::Suspended,
         PoolState::Faulted,
     ];
-    let states = states.map(|state| {
-        let word = state.to_string();
-        sample([("node", node), ("state", word.as_str())], u8::from(state == pool.state))
+    let states = pools.iter().flat_map(|(labels, pool)| {
+        states.map(|state| {
+            let word = state.to_string();
+            let labels = labels.iter().copied().chain([("state", word.as_str())]);
+            sample(labels, u8::from(state == pool.state))
+        })
     });
     metrics.gauge("scrap_pool_health", "1 for the state of the storage", states);
-    let size = pool.used.0.saturating_add(pool.free.0);
-    let mut add =
-        |name, help, value: u64| metrics.gauge(name, help, [sample([("node", node)], value)]);
+    let mut add = |name, help, value: fn(&PoolFacts) -> u64| {
+        metrics.gauge(
+            name,
+            help,
+            pools.iter().map(|(labels, it)| sample(labels.clone(), value(it))),
+        );
+    };
+    let size = |it: &PoolFacts| it.used.0.saturating_add(it.free.0);
     add("scrap_pool_size_bytes", "Used and free space of the storage", size);
-    add("scrap_pool_free_bytes", "Free space of the storage", pool.free.0);
-    add("scrap_pool_errors", "Data errors that are not repaired", pool.errors);
-    let scrubbed = pool.scrubbed.map(|at| sample([("node", node)], unix_time(at)));
+    add("scrap_pool_free_bytes", "Free space of the storage", |it| it.free.0);
+    add("scrap_pool_errors", "Data errors that are not repaired", |it| it.errors);
+    let scrubbed = pools
+        .iter()
+        .filter_map(|(labels, it)| Some(sample(labels.clone(), unix_time(it.scrubbed?))));
     let help = "When the last complete scrub ended";
     metrics.gauge("scrap_pool_last_scrub_timestamp_seconds", help, scrubbed);
 }

@@ -219,6 +219,7 @@ impl Fixture {
             pool: None,
             disks: None,
             encryption: None,
+            pools: [].into(),
             network: Vec::new(),
             runtime: None,
             limits: None,

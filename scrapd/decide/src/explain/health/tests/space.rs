@@ -18,9 +18,9 @@ fn notices(is_sync: bool, percentages: impl Iterator<Item = u64>) -> String {
         let observed = &mut world.state.observed;
         observed
             .growth
-            .entry(NodeId(2))
+            .entry((NodeId(2), None))
             .or_default()
-            .record(Some(&pool), BootTime(hour * 3_600_000));
+            .record(&pool, BootTime(hour * 3_600_000));
         observed.nodes.get_mut(&NodeId(2)).unwrap().pool = Some(pool);
     }
     world.notices().into_iter().filter(|it| it.contains("storage")).collect()

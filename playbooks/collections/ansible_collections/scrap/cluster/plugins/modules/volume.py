@@ -40,6 +40,9 @@ options:
   placement:
     description: The requirements and preferences for its node, as in the manifest of a grain.
     type: dict
+  pool:
+    description: The pool that it prefers, from C(scrapd_pools) of the nodes. Existing data stays in its pool.
+    type: str
   adopt:
     description: An existing ZFS dataset that becomes the new volume, without a copy. Needs the role C(admin).
     type: dict
@@ -111,7 +114,7 @@ def manifest(params: dict[str, Any], volume: dict[str, Any]) -> dict[str, Any]:
         return {key: values[key] for key in keys if key in values}
 
     metadata = merge("metadata", "name", "labels", "annotations")
-    spec = {**volume.get("spec", {}), **merge("spec", "size", "policy", "placement", "adopt")}
+    spec = {**volume.get("spec", {}), **merge("spec", "size", "policy", "placement", "pool", "adopt")}
     if spec.get("size") == "unlimited":
         del spec["size"]
     return {"apiVersion": "scrap/v1", "kind": "Volume", "metadata": metadata, "spec": spec}
@@ -128,6 +131,7 @@ def main() -> None:
             "policy": {"type": "str"},
             "labels": {"type": "dict"},
             "placement": {"type": "dict"},
+            "pool": {"type": "str"},
             "adopt": {"type": "dict", "options": {"node": required, "dataset": required}},
             "timeout": {"type": "str"},
             **scrapctl.OPTIONS,

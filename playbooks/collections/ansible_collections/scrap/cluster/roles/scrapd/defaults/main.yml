@@ -11,6 +11,7 @@ scrapd_format: auto
 scrapd_address: "{{ ansible_facts.default_ipv4.address | default('') }}"
 scrapd_uplink: "{{ ansible_facts.default_ipv4.interface | default('') }}"
 scrapd_labels: {}
+scrapd_pools: {}
 scrapd_directories: {}
 scrapd_devices: {}
 scrapd_config: {}

@@ -44,6 +44,10 @@ argument_specs:
         description: The labels with which the node joins.
         type: dict
         default: {}
+      scrapd_pools:
+        description: The datasets for volumes in other existing ZFS pools, by the names that volumes use.
+        type: dict
+        default: {}
       scrapd_directories:
         description: The paths of existing directories that grains can mount, by their names.
         type: dict

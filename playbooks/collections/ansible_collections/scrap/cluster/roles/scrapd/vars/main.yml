@@ -15,6 +15,7 @@ scrapd_base_settings:
     peer: "{{ scrapd_listen }}:7273"
   host: "{{ {'datasets': scrapd_datasets, 'runtime': scrapd_runtime} if scrapd_has_data else {} }}"
   network: "{{ {'uplink': scrapd_uplink} if scrapd_runs_containers and scrapd_uplink else {} }}"
+  pools: "{{ scrapd_pools }}"
   directories: "{{ scrapd_directories }}"
   devices: "{{ scrapd_devices }}"
 scrapd_settings: >-
