@@ -114,7 +114,10 @@ def manifest(params: dict[str, Any], volume: dict[str, Any]) -> dict[str, Any]:
         return {key: values[key] for key in keys if key in values}
 
     metadata = merge("metadata", "name", "labels", "annotations")
-    spec = {**volume.get("spec", {}), **merge("spec", "size", "policy", "placement", "pool", "adopt")}
+    spec = {
+        **volume.get("spec", {}),
+        **merge("spec", "size", "policy", "placement", "pool", "adopt"),
+    }
     if spec.get("size") == "unlimited":
         del spec["size"]
     return {"apiVersion": "scrap/v1", "kind": "Volume", "metadata": metadata, "spec": spec}
