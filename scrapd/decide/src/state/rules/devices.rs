@@ -96,7 +96,7 @@ fn volume_obstacle(cluster: &Cluster, grain: &Grain) -> Option<String> {
             Some(it) if it.owner.is_none() => "has no node yet".to_owned(),
             Some(it) if it.owner != grain.owner => format!("is on node {}", cluster.owner_name(it)),
             Some(it) if !it.has_dataset => "has no data yet".to_owned(),
-            Some(it) if it.epoch_rejection != EpochRejection::No => "has lost its data".to_owned(),
+            Some(it) if it.epoch_rejection != EpochRejection::No => "has no usable data".to_owned(),
             Some(it) if it.stage.allows_running() => return None,
             Some(it) if it.stage.is_migrating() => "is moving".to_owned(),
             Some(_) => "is being restored".to_owned(),
