@@ -76,7 +76,7 @@ fn unused_pool(
         ));
     }
     before.grain_named(name).filter(|it| it.has_dataset && it.spec.pool != *pool).map(|_| {
-        format!("only new copies of volume {name} change their pool: docs/pools.md#move-a-volume-to-another-pool")
+        format!("the existing data of volume {name} stays in its pool: docs/pools.md#move-a-volume-to-another-pool")
     })
 }
 
