@@ -143,7 +143,9 @@ fn series_of_panels() -> anyhow::Result<BTreeSet<(String, Series)>> {
 
 #[tokio::test]
 async fn daemons_export_the_series_of_every_panel() -> anyhow::Result<()> {
-    let mut missing = series_of_panels()?;
+    let mut missing = Vec::from_iter(series_of_panels()?);
+    // Only a second pool has this label, so `platform::pools` checks it.
+    missing.iter_mut().for_each(|(_, it)| it.labels.retain(|label| *label != any_value("pool")));
     // These need a proxy, so `platform::ingress` checks them.
     missing.retain(|(_, series)| !series.metric.starts_with("scrap_route_"));
     let folder = tempfile::tempdir()?;
