@@ -37,6 +37,25 @@ fn lose_nothing(cluster: &Cluster, grain: &Grain) -> String {
     format!("to lose nothing, bring back node {}", nodes.join(" or "))
 }
 
+fn return_hint(node: &str) -> String {
+    format!("bring node {node} back with its data")
+}
+
+/// Returns where to look for the data of a grain. Its owner can be online, but unable to use them.
+fn no_copy_hint(cluster: &Cluster, blocked: &Blocked, owner: &str) -> String {
+    let has_online_owner = |it: &&Grain| it.owner.is_some_and(|node| cluster.is_online(node));
+    let Some(grain) = blocked.grain(cluster).filter(has_online_owner) else {
+        return return_hint(owner);
+    };
+    let check = format!("check the storage of node {owner}: scrapctl node info {owner}");
+    let offline = grain.standbys.iter().filter(|it| !cluster.is_online(**it));
+    let offline: Vec<_> = offline.map(|it| cluster.node_name(*it)).collect();
+    match offline.is_empty() {
+        true => check,
+        false => format!("bring back node {} with its copy, or {check}", offline.join(" or ")),
+    }
+}
+
 /// Returns how to find a node for a grain that no node can take.
 pub(crate) fn place_hint(cluster: &Cluster, grain: &Grain) -> String {
     platform_hint(cluster, grain).unwrap_or_else(|| no_place_hint(cluster, grain))
@@ -168,9 +187,8 @@ impl Blocked {
             BlockedReason::CannotCutPower { .. } => {
                 Some(format!("test the power switch: scrapctl node fence-test {name}"))
             }
-            BlockedReason::NoCopy { owner: node } | BlockedReason::OrphanNodeOffline { node } => {
-                Some(format!("bring node {node} back with its data"))
-            }
+            BlockedReason::NoCopy { owner } => Some(no_copy_hint(cluster, self, owner)),
+            BlockedReason::OrphanNodeOffline { node } => Some(return_hint(node)),
             BlockedReason::MigrationRolledBack { grain } => Some(rolled_back_hint(grain)),
             BlockedReason::Stranded { grain, .. } => {
                 Some(format!("scrapctl failover {grain} --dry-run"))
