@@ -77,10 +77,7 @@ impl Watch {
     async fn update(&mut self, local: &LocalNode, zfs: &ZfsPools) -> Result<(), BoxError> {
         let folder = local.certificates.files.folder().to_owned();
         let earlier = local.agent.with(|state| state.disks.clone());
-        let mut members = zfs.main().members().await?;
-        for pool in zfs.imported() {
-            members.extend(pool.members().await?);
-        }
+        let members = zfs.members().await?;
         let devices = inventory::block_devices().await?;
         if devices != self.devices || self.system.is_empty() {
             self.system = backing::of_path("/").await;

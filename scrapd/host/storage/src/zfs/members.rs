@@ -2,17 +2,14 @@
 
 use scrap_schema::node::{MemberRole, PoolMember};
 
-use super::{Result, ZfsDatasets};
+use super::{Result, ZfsBackend};
 use crate::datasets::Cause;
 
-impl ZfsDatasets {
-    /// Returns the devices of the pool. Does not access them.
-    ///
-    /// # Errors
-    /// If `zpool` fails, or a device is added or removed meanwhile.
-    pub async fn members(&self) -> Result<Vec<PoolMember>> {
-        let (tools, pool) = (&self.inner.tools, self.inner.names.pool());
-        let (paths, guids) = if self.inner.capabilities.pool {
+impl ZfsBackend {
+    /// Returns the devices of any imported pool. Does not access them.
+    pub(super) async fn members(&self, pool: &str) -> Result<Vec<PoolMember>> {
+        let tools = &self.tools;
+        let (paths, guids) = if self.capabilities.pool {
             (
                 tools.zpool(&["status", "-P", pool]).await?,
                 tools.zpool(&["status", "-g", pool]).await?,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use scrap_schema::id::{GrainId, Name};
-use scrap_schema::node::PoolFacts;
+use scrap_schema::node::{PoolFacts, PoolMember};
 
 use super::{EncryptedRoot, Result, ZfsBackend, ZfsDatasets, ZfsSettings, lock};
 use crate::datasets::{self, Cause, DatasetError, DatasetId, Space};
@@ -59,6 +59,8 @@ struct Slot {
 struct SlotState {
     /// `None` until the pool is opened, and after it was exported.
     backend: Option<ZfsDatasets>,
+    /// A pool that has failed before the start of the daemon is imported, but not opened.
+    is_imported: bool,
     is_available: bool,
     /// Whether the records match the datasets.
     is_reconciled: bool,
@@ -115,9 +117,18 @@ impl ZfsPools {
         self.others.slots.iter().map(|(name, slot)| (name, slot.settings.root.as_str()))
     }
 
-    /// Returns the other pools that are imported, including those that have failed.
-    pub fn imported(&self) -> impl Iterator<Item = ZfsDatasets> {
-        self.others.slots.values().filter_map(|slot| lock(&slot.state).backend.clone())
+    /// Returns the devices of all imported pools, including those that have failed. Does not access them.
+    ///
+    /// # Errors
+    /// If `zpool` fails, or a device is added or removed meanwhile.
+    pub async fn members(&self) -> Result<Vec<PoolMember>> {
+        let main = &self.main.inner;
+        let mut members = main.members(main.names.pool()).await?;
+        for slot in self.others.slots.values().filter(|slot| lock(&slot.state).is_imported) {
+            let root = slot.settings.root.as_str();
+            members.extend(main.members(root.split_once('/').map_or(root, |it| it.0)).await?);
+        }
+        Ok(members)
     }
 
     /// Returns a pool by its name. `None` is the main pool.
@@ -196,6 +207,7 @@ impl ZfsPools {
             Some(backend) => backend.inner.health().await?,
             None => ZfsBackend::new(&slot.settings)?.health().await?,
         };
+        lock(&slot.state).is_imported = true;
         if health.state.has_failed() {
             return Ok(health.with(Space::default()));
         }
