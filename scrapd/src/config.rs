@@ -107,7 +107,7 @@ impl Config {
             has_data: self.role != NodeRole::Witness,
             runs_grains,
             has_lxc: runs_grains && self.host.runtime == RuntimeBackend::Lxc,
-            dataset: self.host.zfs.as_ref().map(|zfs| zfs.dataset.clone()),
+            datasets: self.root_datasets().map(str::to_owned).collect(),
             watchdog: self.host.watchdog.clone(),
             is_encrypted,
         }

@@ -73,8 +73,12 @@ async fn missing_pool_affects_only_its_volumes() -> anyhow::Result<()> {
     for (node, pool) in [(&*owner, "hdd\n"), (other, "hdd\n"), ("cleo", "cleo\n")] {
         assert_eq!(pools_of(&lab, node, "films").await?, pool, "{node}");
     }
+    let series = format!("scrap_pool_free_bytes{{node=\"{owner}\",pool=\"bulk\"}}");
+    assert!(on(&lab, &owner, "scrapctl api get /metrics").await?.contains(&series));
 
     restart(&lab, other, "zpool export $HDD").await?;
+    let checks = on(&lab, other, "! scrapd --config $DIR/scrapd.toml doctor 2>&1").await?;
+    assert!(checks.contains("-hdd is not available"), "{checks}");
     lab.wait_for_output(&["status"], &format!("pool bulk of node {other} is faulted")).await?;
     write(&lab, "two", 1).await?;
     assert_eq!(pools_of(&lab, other, "films").await?, "");

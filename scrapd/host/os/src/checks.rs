@@ -38,8 +38,8 @@ pub struct HostNeeds {
     pub runs_grains: bool,
     /// Whether they are Linux containers.
     pub has_lxc: bool,
-    /// Its ZFS dataset.
-    pub dataset: Option<String>,
+    /// Its dataset in each ZFS pool.
+    pub datasets: Vec<String>,
     /// Its watchdog device.
     pub watchdog: Option<PathBuf>,
     /// Whether it has a disk key.
@@ -56,8 +56,12 @@ pub fn kernel() -> String {
 pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
     let mut checks = Vec::new();
     if needs.has_data {
-        checks.push(pool(needs.dataset.as_deref()).await);
-        if needs.dataset.is_some() {
+        for dataset in &needs.datasets {
+            checks.push(pool(dataset).await);
+        }
+        if needs.datasets.is_empty() {
+            checks.push(directories());
+        } else {
             checks.extend(module(Path::new("/"), &kernel()));
             checks.extend(versions(&output("zfs", &["version"]).await.unwrap_or_default()));
         }
@@ -80,11 +84,14 @@ pub async fn of_machine(needs: &HostNeeds) -> Vec<CheckView> {
     checks
 }
 
-async fn pool(dataset: Option<&str>) -> CheckView {
-    let Some(pool) = dataset.and_then(|dataset| dataset.split('/').next()) else {
-        let risk = "grains are in ordinary directories, whose snapshots are not atomic: a copied database can be damaged";
-        return Warning.check("zfs", risk, "for real services, set the node up again on ZFS: docs/containers.md#change-a-node-that-is-in-use");
-    };
+fn directories() -> CheckView {
+    let risk = "grains are in ordinary directories, whose snapshots are not atomic: a copied database can be damaged";
+    let hint = "for real services, set the node up again on ZFS: docs/containers.md#change-a-node-that-is-in-use";
+    Warning.check("zfs", risk, hint)
+}
+
+async fn pool(dataset: &str) -> CheckView {
+    let pool = dataset.split_once('/').map_or(dataset, |(pool, _)| pool);
     match output("zpool", &["list", "-H", "-o", "health,capacity", pool]).await {
         Ok(line) => pool_state(pool, &line),
         Err(error) => Failed.check(
