@@ -227,5 +227,9 @@ async fn verification_finds_a_server_that_is_not_append_only() -> anyhow::Result
             "{spec}: {status}"
         );
     }
+    wait_for(SOON, "the refused deletion has left no lock", async || {
+        Ok(std::fs::read_dir(folders[0].path().join("r/locks"))?.next().is_none().then_some(()))
+    })
+    .await?;
     cluster.end().await
 }

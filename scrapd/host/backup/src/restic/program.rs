@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, setpriority_pgrp};
 use scrap_host_os::{cgroups, run, sys};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
-use tokio::process::Child;
+use tokio::process::{Child, ChildStderr, ChildStdout};
 
 use super::messages::Messages;
 use super::output::RepositoryLock;
@@ -89,8 +89,8 @@ impl Program {
     ) -> Result<Option<String>> {
         let written = call.written;
         let mut running = self.start(call)?;
-        let Some(child) = running.0.as_mut() else { return Ok(None) };
-        let (stdout, stderr, pid) = (child.stdout.take(), child.stderr.take(), child.id());
+        let Some(child) = running.child.as_mut() else { return Ok(None) };
+        let (stdout, stderr, pid) = (running.stdout.as_mut(), running.stderr.as_mut(), child.id());
         let mut messages = Messages::new(self.hidden.as_deref());
         let read_output = read_lines(stdout, |line| {
             on_line(line);
@@ -125,7 +125,7 @@ impl Program {
         if let Some(stdin) = call.stdin {
             command.stdin(stdin);
         }
-        let child = command.spawn().map_err(|error| match error.kind() {
+        let mut child = command.spawn().map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => {
                 TargetErrorKind::ProgramMissing.error("restic is not installed")
             }
@@ -142,7 +142,7 @@ impl Program {
                 tracing::debug!(%error, "cannot reduce the share of restic");
             }
         }
-        Ok(Running(Some(child)))
+        Ok(Running { stdout: child.stdout.take(), stderr: child.stderr.take(), child: Some(child) })
     }
 }
 
@@ -151,19 +151,25 @@ fn pid_of(child: &Child) -> Option<Pid> {
 }
 
 /// A process of restic. When this is dropped, the process gets time to remove its lock, and is then killed.
-struct Running(Option<Child>);
+struct Running {
+    child: Option<Child>,
+    stdout: Option<ChildStdout>,
+    stderr: Option<ChildStderr>,
+}
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let Some(mut child) = self.0.take() else { return };
+        let Some(mut child) = self.child.take() else { return };
         let (Some(pid), Ok(runtime)) = (pid_of(&child), tokio::runtime::Handle::try_current())
         else {
             return;
         };
+        // restic prints a line before it removes its lock, and a closed pipe would kill it.
+        (child.stdout, child.stderr) = (self.stdout.take(), self.stderr.take());
         // These calls fail only if the processes have ended.
         let _ = kill_process(pid, Signal::INT);
         runtime.spawn(async move {
-            if tokio::time::timeout(CLEANUP_LIMIT, child.wait()).await.is_err() {
+            if tokio::time::timeout(CLEANUP_LIMIT, child.wait_with_output()).await.is_err() {
                 let _ = kill_process_group(pid, Signal::KILL);
             }
         });
