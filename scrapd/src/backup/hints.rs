@@ -67,6 +67,9 @@ pub(super) fn explain(name: &Name, spec: &TargetSpec, error: TargetError) -> Bac
         TargetErrorKind::NoSuchBackup => format!(
             "mount the disk that has this backup, or update the list of backups: `scrapctl target init {name}`"
         ),
+        TargetErrorKind::Other if error.what.contains("500 Internal Server Error") => {
+            "check that its server has free space, and read the log of the server".to_owned()
+        }
         TargetErrorKind::NoSuchPath | TargetErrorKind::Other => return BackupError::new(error.what),
     };
     BackupError::new(error.what).with_hint(hint)

@@ -83,7 +83,10 @@ impl<'a> Messages<'a> {
     pub(super) fn error(&self) -> TargetError {
         if let Some(damage) = &self.damage {
             let damage = damage.trim_start_matches("Fatal: ").trim_start_matches("ignoring ");
-            return TargetErrorKind::Damaged.error(format!("restic: {damage}"));
+            // A power cut can leave a damaged lock, which affects no backup.
+            let is_lock = damage.contains("<lock/");
+            let kind = if is_lock { TargetErrorKind::Locked } else { TargetErrorKind::Damaged };
+            return kind.error(format!("restic: {damage}"));
         }
         let text = self.text();
         let kind = match TargetErrorKind::of(&text) {
@@ -165,6 +168,7 @@ mod tests {
             ),
             (vec!["pack c2b0: does not exist", end], Kind::Damaged),
             (vec![other, end], Kind::Damaged),
+            (vec!["Fatal: load <lock/c2b0>: invalid data returned"], Kind::Locked),
             (vec!["ssh command exited: exit status 255", end], Kind::Unreachable),
         ] {
             let mut messages = Messages::new(None);
