@@ -192,9 +192,9 @@ impl OpenTarget {
         self.turn.as_ref().is_some_and(|turn| Arc::strong_count(OwnedMutexGuard::mutex(turn)) > 2)
     }
 
-    /// Returns whether an error of this target has shown damaged data.
-    pub(super) fn is_damaged(&self) -> bool {
-        self.damage.get().is_some()
+    /// Returns the first error of this target that has shown damaged data.
+    pub(super) fn damage(&self) -> Option<&BackupError> {
+        self.damage.get()
     }
 
     /// Adds advice for the operator to an error of this target.

@@ -222,7 +222,8 @@ pub(super) async fn load_last<'a>(
         {
             Ok(folder) => folder,
             Err(error) if error.kind == TargetErrorKind::Damaged => {
-                tracing::warn!(error = %open.explain(error), "a saved configuration is damaged");
+                let error = open.explain(error);
+                tracing::warn!(%error, "a saved configuration is damaged");
                 continue;
             }
             Err(error) => return Err(open.explain(error)),

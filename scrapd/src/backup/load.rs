@@ -189,7 +189,7 @@ impl Load<'_> {
         };
         let restored = self.obsolete.run_until_cancelled(restore).await.transpose();
         let restored = restored.map_err(|error| open.explain(error));
-        self.is_damaged.store(open.is_damaged(), Ordering::Relaxed);
+        self.is_damaged.store(open.damage().is_some(), Ordering::Relaxed);
         open.close(restored).await
     }
 

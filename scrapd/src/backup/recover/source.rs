@@ -62,7 +62,8 @@ pub(super) async fn choose(
         }
     };
     let Some(place) = writers.iter().position(|writer| Some(writer.id) == chosen) else {
-        return Err(no_choice(&list, body));
+        let damage = open.damage().filter(|_| list.is_empty()).cloned();
+        return Err(damage.unwrap_or_else(|| no_choice(&list, body)));
     };
     let (writer, saved, is_older) = all.swap_remove(place);
     let others = list.iter().enumerate().filter(|(other, _)| *other != place);
