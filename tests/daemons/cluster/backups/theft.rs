@@ -10,7 +10,7 @@ use scrap_tests::cluster::grain::idle_grain;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
-use super::{apply_target, back_up, ctl, directory, page, restic, try_ctl};
+use super::{apply_target, assert_fails, back_up, ctl, directory, page, restic, try_ctl};
 use crate::members::wait_for_ca_key;
 use crate::recover::kill_recovery;
 
@@ -49,6 +49,9 @@ async fn new_keys_lock_the_thief_out_and_keep_secrets_and_backups() -> anyhow::R
     cluster.api.apply(&idle_grain("wiki", "test").replace("spec:\n", spec)).await?;
     ctl(&cluster, "wait grain/wiki --for running").await?;
     back_up(&cluster, "wiki", "before", "").await?;
+    std::fs::rename(&old, &new)?;
+    assert_fails(&cluster, "backup now", "scrapctl target init disk").await?;
+    std::fs::rename(&new, &old)?;
     let token: TokenMade =
         cluster.api.post("/v1/tokens", &json!({"name": "kim", "role": "admin"})).await?;
     let address = format!("127.0.0.1:{}", cluster.node("ada")?.api);
@@ -89,7 +92,9 @@ async fn new_keys_lock_the_thief_out_and_keep_secrets_and_backups() -> anyhow::R
     set_secret(&cluster, "barley").await?;
     ctl(&cluster, &format!("target create new {} --node ada", new.display())).await?;
     let status = try_ctl(&cluster, "status").await?.1;
-    assert!(!status.contains("a thief") && !status.contains("no backups are made"), "{status}");
+    for outdated in ["a thief", "no backups are made", "to target disk fail"] {
+        assert!(!status.contains(outdated), "{status}");
+    }
     let refused = with_old_key.arg("snapshots").output().await.context("cannot run restic")?;
     assert!(String::from_utf8(refused.stderr)?.contains("wrong password"));
     cluster.end().await

@@ -47,7 +47,7 @@ fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatu
         pending: active.is_some_and(|it| it.requested.or(it.test_requested).is_some()),
         overdue: last_good.zip(limit).is_some_and(is_overdue),
         warning: active.and_then(|series| series.backups().next_back()?.warning.clone()),
-        failure: active.and_then(|series| series.failure.clone()),
+        failure: active.filter(|_| !target.spec.read_only).and_then(|it| it.failure.clone()),
         last_test: series.and_then(|series| series.last_test.clone()),
         test_failure: active.and_then(|series| series.test_failure.clone()),
         target_failure: target.failure.as_ref().map(|failure| failure.error.clone()),
