@@ -72,11 +72,11 @@ fn parse(json: &str, checked: Timestamp) -> Result<Smart, String> {
         model: text("/model_name").or(text("/scsi_model_name")),
         serial: text("/serial_number"),
         warnings,
-        reallocated: attribute(&report, 5, &["Realloc", "Retired"])
+        reallocated: attribute(&report, 5, &["Realloc", "Retired", "Bad_Bl"])
             .or(number("/scsi_grown_defect_list")),
-        pending: attribute(&report, 197, &["Pending_Sector"]),
-        uncorrectable: attribute(&report, 198, &["Uncorrect"])
-            .max(attribute(&report, 187, &["Uncorrect"]))
+        pending: attribute(&report, 197, &["Current_Pending_Sector", "Pending_Sector_C"]),
+        uncorrectable: attribute(&report, 198, &["Unc", "_UE"])
+            .max(attribute(&report, 187, &["Unc", "_UE"]))
             .or(nvme("media_errors")),
         grown: None,
         wear_percent,
@@ -105,7 +105,11 @@ mod tests {
             (5, "Reallocated_Sector_Ct", "8 (2100 0)", Some(("reallocated", 8))),
             (5, "Retired_Block_Count", "1", Some(("reallocated", 1))),
             (197, "Current_Pending_Sector", "3", Some(("pending", 3))),
+            (5, "New_Bad_Blk_Count", "2", Some(("reallocated", 2))),
             (197, "Current_Pending_ECC_Cnt", "1", None),
+            (197, "Total_Pending_Sectors", "1", None),
+            (187, "Reported_UE_Counts", "4", Some(("uncorrectable", 4))),
+            (198, "Uncor_Read_Error_Ct", "5", Some(("uncorrectable", 5))),
             (198, "Uncorrectable_Sector_Ct", "0/1234", Some(("uncorrectable", 0))),
             (198, "Host_Reads_GiB", "9000", None),
         ] {
