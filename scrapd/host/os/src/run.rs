@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use rustix::fs::{Access, access};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::process::Child;
 
 /// Time limit of [`output`].
 const OUTPUT_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
@@ -44,10 +46,11 @@ pub fn find_program(name: &OsStr, path: &OsStr) -> Option<PathBuf> {
 /// # Errors
 /// If it is not installed, fails or hangs. The error contains its messages.
 pub async fn output(program: &str, arguments: &[&str]) -> std::io::Result<String> {
-    output_of(program, arguments, Stdio::null()).await
+    output_of(program, start(program, arguments, |_| ())?).await
 }
 
-/// Like [`output`], with a text for stdin that fits into a pipe.
+/// Like [`output`], with a text for stdin that fits into a pipe. If the program is a script that does not finish, its
+/// children are terminated, too.
 ///
 /// # Errors
 /// As for [`output`].
@@ -57,17 +60,35 @@ pub async fn output_for(input: &str, program: &str, arguments: &[&str]) -> std::
     rustix::io::ioctl_fionbio(&writer, true)?;
     writer.write_all(input.as_bytes())?;
     drop(writer);
-    output_of(program, arguments, reader.into()).await
+    let child = start(program, arguments, |it| _ = it.stdin(reader).process_group(0))?;
+    let _group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+    output_of(program, child).await
 }
 
-async fn output_of(program: &str, arguments: &[&str], stdin: Stdio) -> std::io::Result<String> {
+/// Terminates its processes when it is dropped.
+struct ProcessGroup(Option<Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // This fails only if all processes have ended.
+        let _ = self.0.map(|id| kill_process_group(id, Signal::TERM));
+    }
+}
+
+fn start(
+    program: &str,
+    arguments: &[&str],
+    configure: impl FnOnce(&mut tokio::process::Command),
+) -> std::io::Result<Child> {
     let arguments: Vec<String> = arguments.iter().map(|word| (*word).to_owned()).collect();
     let mut command = command(OsStr::new(program), &arguments);
-    command.stdin(stdin);
-    let ended = command.stdout(Stdio::piped()).stderr(Stdio::piped()).output();
-    let ended = tokio::time::timeout(OUTPUT_WITHIN, ended).await;
-    let ended = ended.map_err(|_| std::io::Error::other(format!("`{program}` hangs")))?;
-    let ended = ended.map_err(|it| std::io::Error::new(it.kind(), format!("`{program}`: {it}")))?;
+    configure(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    command.spawn().map_err(|it| std::io::Error::new(it.kind(), format!("`{program}`: {it}")))
+}
+
+async fn output_of(program: &str, child: Child) -> std::io::Result<String> {
+    let ended = tokio::time::timeout(OUTPUT_WITHIN, child.wait_with_output()).await;
+    let ended = ended.map_err(|_| std::io::Error::other(format!("`{program}` hangs")))??;
     match ended.status.success() {
         true => Ok(String::from_utf8_lossy(&ended.stdout).into_owned()),
         false => {
@@ -93,6 +114,21 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[tokio::test]
+    async fn children_of_an_abandoned_script_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let fifo = folder.path().join("fifo").display().to_string();
+        output("mkfifo", &[&fifo]).await.unwrap();
+        let (script, path) = (["-c", "sleep 600 >\"$0\" & wait", &fifo], fifo.clone());
+        let opened = tokio::task::spawn_blocking(|| std::fs::File::open(path));
+        let reader = tokio::select! {
+            ended = output_for("", "sh", &script) => panic!("the script has ended: {ended:?}"),
+            reader = opened => reader.unwrap().unwrap(),
+        };
+        // The pipe is closed when its only writer has ended.
+        assert_eq!(std::io::read_to_string(reader).unwrap(), "");
+    }
 
     #[test]
     fn search_returns_the_first_executable_file() {
