@@ -66,7 +66,7 @@ impl TrustError {
             ),
             Self::Locked(_) | Self::OtherDiskKey(_) => Some("run `scrapd unlock` on this node"),
             Self::Replacing => {
-                Some("run `service scrapd stop`, and repeat `scrapd encrypt --new-key`")
+                Some("run `service scrapd stop`, and repeat `scrapd encrypt --new-key SOURCE`")
             }
             Self::KeySource { .. } => Some(
                 "install `clevis` and `curl`, and for a TPM also `clevis-tpm2`. A Tang server must answer `curl URL/adv`, and a TPM must exist as /dev/tpmrm0",

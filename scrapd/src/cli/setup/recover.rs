@@ -108,6 +108,11 @@ fn print_next_steps(files: &Files, has_new_keys: bool) -> anyhow::Result<()> {
         print_line("then follow the rest of docs/reference/the-majority-is-gone.md");
         return Ok(());
     };
+    if files.disk_key().is_some() {
+        print_line(
+            "but first run `scrapd encrypt --new-key SOURCE`, because the old recovery key opens its disk key",
+        );
+    }
     print_line("then follow the rest of docs/reference/after-a-theft.md");
     print_line(format!("recovery key: {}", key.reveal()));
     print_line(
