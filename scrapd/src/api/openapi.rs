@@ -80,6 +80,8 @@ const OBJECT_PATHS: [(&str, &str, &str); 9] = [
 ];
 /// Responses with the view of a kind or with one of these schemas have an ETag.
 const TAGGED: [&str; 3] = ["GrainOrPlan", "NodeOrPlan", "TemplateView"];
+/// These return a secret. A node without a leader does not know whether the caller's token has been revoked.
+const NEVER_STALE: [&str; 2] = ["/v1/invitation", "/v1/recovery-key"];
 /// Description of the header `x-request-id`.
 const REQUEST_ID: &str = "Id of the request, which log lines also contain";
 /// Name of the security scheme of all endpoints that need a role.
@@ -174,7 +176,7 @@ fn complete_operation(path: &str, method: &HttpMethod, is_led: bool, operation: 
     if let Some((_, name, text)) = OBJECT_PATHS.iter().find(|(start, ..)| path.starts_with(start)) {
         parameters.insert(0, parameter(name, ParameterIn::Path, Type::String, text));
     }
-    if *method == HttpMethod::Get && is_led {
+    if *method == HttpMethod::Get && is_led && !NEVER_STALE.contains(&path) {
         let text =
             "Return the state of the node that receives the request, without asking the leader";
         parameters.push(query("stale", Type::Boolean, text));

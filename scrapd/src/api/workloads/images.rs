@@ -159,7 +159,7 @@ pub(crate) async fn prune(api: Api, request: ApiRequest) -> ApiResult {
 #[utoipa::path(get, path = "/v1/grains/{name}/updates", operation_id = "newer_images", tag = "images",
     responses((status = 200, description = "The result for each service. Empty for a grain that is no application", body = [NewerImagesView])))]
 pub(crate) async fn newer(api: Api, Named(name): Named, head: Head) -> ApiResult {
-    head.query(&[])?;
+    head.query(&["stale"])?;
     let app = api.read(|cluster| find_grain(cluster, &name).map(|grain| grain.spec.app.clone()))?;
     let (app, local) = (app.unwrap_or_default(), api.daemon.local_node());
     let asked = app.services.iter().map(|(name, it)| images::newer(&local, name, it, &app));
