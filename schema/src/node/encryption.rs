@@ -11,6 +11,9 @@ pub struct NodeEncryption {
     /// The data that the disk key does not protect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub plain: Vec<PlainData>,
+    /// Why neither its TPM nor a Tang server has provided the disk key at the last test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlock_failure: Option<String>,
 }
 
 /// Data in plain text on a node that has a disk key.

@@ -1,4 +1,5 @@
-//! Reports what unlocks an encrypted node and which of its data is not encrypted. Copies the recovery slot to the pool.
+//! Reports what unlocks an encrypted node and which of its data is not encrypted. Tests the sources of its key, and
+//! copies the recovery slot to the pool.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,38 +7,66 @@ use std::time::Duration;
 use scrap_host::os::clock;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::zfs::RootState;
-use scrap_schema::node::{NodeEncryption, PlainData, PlainKind};
+use scrap_schema::node::{PlainData, PlainKind};
 use tokio_util::sync::CancellationToken;
 
 use crate::local::LocalNode;
 use crate::logging::{BoxError, chain};
-use crate::trust::KeySlots;
+use crate::trust::{KeySlots, KeySource, TrustError};
 
 const PAUSE: Duration = Duration::from_secs(60);
 /// The pause until the node has its recovery slot.
 const SHORT_PAUSE: Duration = Duration::from_secs(2);
+/// The pause after a successful test of the TPM and the Tang servers.
+const TEST_PAUSE: Duration = Duration::from_secs(3600);
 /// The name of the recovery slot among the sources.
 const RECOVERY_KEY: &str = "recovery key";
 
 /// Runs until `shutdown` is cancelled. Returns at once on a node without a disk key.
 pub(super) async fn watch(local: Arc<LocalNode>, shutdown: CancellationToken) {
-    if local.certificates.files.disk_key().is_none() {
-        return;
+    if local.certificates.files.disk_key().is_some() {
+        let both = async { tokio::join!(report(&local), test_sources(&local)) };
+        shutdown.run_until_cancelled(both).await;
     }
-    while let Some(result) = shutdown.run_until_cancelled(inspect(&local)).await {
-        let lacks_slot = |it: &NodeEncryption| !it.sources.iter().any(|it| it == RECOVERY_KEY);
-        let pause = if result.as_ref().is_ok_and(lacks_slot) { SHORT_PAUSE } else { PAUSE };
+}
+
+async fn report(local: &LocalNode) {
+    loop {
+        let result = inspect(local).await;
+        let lacks_slot = result.as_ref().is_ok_and(|it| !it.0.iter().any(|it| it == RECOVERY_KEY));
         match result {
-            Ok(found) => local.agent.with(|state| state.encryption = Some(found)),
+            Ok(found) => local.agent.with(|state| {
+                let encryption = state.encryption.get_or_insert_default();
+                (encryption.sources, encryption.plain) = found;
+            }),
             Err(error) => {
                 tracing::warn!(error = chain(&*error), "cannot check the encryption of this node")
             }
         }
-        shutdown.run_until_cancelled(clock::sleep_aligned(pause)).await;
+        clock::sleep_aligned(if lacks_slot { SHORT_PAUSE } else { PAUSE }).await;
     }
 }
 
-async fn inspect(local: &LocalNode) -> Result<NodeEncryption, BoxError> {
+/// The key stays in memory, so only the next power cut would show that a source has lost its keys.
+async fn test_sources(local: &LocalNode) {
+    loop {
+        let slots = KeySlots::find(local.certificates.files.folder()).unwrap_or_default();
+        let failure = match slots.filter(|it| it.sources().any(|it| *it != KeySource::Passphrase)) {
+            Some(slots) => slots.open_automatically().await.err(),
+            None => None,
+        };
+        let pause = if failure.is_some() { PAUSE } else { TEST_PAUSE };
+        let failure = failure.map(|error| match error {
+            TrustError::Locked(why) => why,
+            other => other.to_string(),
+        });
+        local.agent.with(|state| state.encryption.get_or_insert_default().unlock_failure = failure);
+        clock::sleep_aligned(pause).await;
+    }
+}
+
+/// Returns the sources of the disk key, and the data that it does not protect.
+async fn inspect(local: &LocalNode) -> Result<(Vec<String>, Vec<PlainData>), BoxError> {
     let files = &local.certificates.files;
     let (slots, slot) = (KeySlots::find(files.folder())?, files.recovery_slot()?);
     let sources = slots.iter().flat_map(KeySlots::sources).map(ToString::to_string);
@@ -62,5 +91,5 @@ async fn inspect(local: &LocalNode) -> Result<NodeEncryption, BoxError> {
         }
         AnyDatasets::Mem(_) => Vec::new(),
     };
-    Ok(NodeEncryption { sources, plain })
+    Ok((sources, plain))
 }

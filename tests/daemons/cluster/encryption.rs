@@ -97,6 +97,7 @@ async fn locked_node_is_reported_and_returns_with_tang_or_the_recovery_key() -> 
     assert!(!unlock(&cluster, "bob", &first_key).await?);
     assert!(unlock(&cluster, "bob", &second_key).await?);
     cluster.wait_for_node_state("bob", NodeState::Online).await?;
+    wait_for_text(&cluster, "status", "node bob would stay locked after a reboot").await?;
 
     reboot(&mut cluster, "ada")?;
     wait_for_text(&cluster, "status", &format!("cannot get its disk key from {source}")).await?;
@@ -149,5 +150,49 @@ async fn existing_node_is_encrypted_and_gets_another_passphrase() -> anyhow::Res
         .wait_until_ready(&cluster.node("bob")?.server())
         .await
         .context("bob stays locked")?;
+    cluster.end().await
+}
+
+/// Runs `scrapd` on node ada, and ends it where it writes a file. The node then loses its unlocked key.
+async fn interrupt(cluster: &LocalCluster, arguments: &[&str], file: &str) -> anyhow::Result<()> {
+    let ada = cluster.node("ada")?;
+    let obstacle = ada.data().join(format!("{file}.new"));
+    std::fs::create_dir(&obstacle)?;
+    let (has_succeeded, output) = ada.run_to_end(arguments).await?;
+    ensure!(!has_succeeded && output.contains(file), "{output}");
+    std::fs::remove_dir(obstacle)?;
+    Ok(DiskKeyCache::of(&ada.dir.join("run")).remove()?)
+}
+
+/// Starts node ada, reads the recovery key, which is derived from the CA key, and stops the node.
+async fn read_recovery_key(cluster: &mut LocalCluster) -> anyhow::Result<String> {
+    reboot(cluster, "ada")?;
+    cluster.api.wait_until_ready(&cluster.node("ada")?.server()).await?;
+    let key = ctl(cluster, "backup key").await?;
+    cluster.node_mut("ada")?.stop().await?;
+    Ok(key)
+}
+
+#[tokio::test]
+async fn conversion_and_new_key_are_repeated_after_each_interruption() -> anyhow::Result<()> {
+    const FILES: [&str; 3] = ["disk-key.json", "node.key", "ca.key"];
+    let (source, _tang) = serve_tang(tempfile::tempdir()?).await?;
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(1)).await?;
+    let key = read_recovery_key(&mut cluster).await?;
+    for (command, blocks_start) in
+        [(&["encrypt", &source][..], false), (&["encrypt", "--new-key", &source][..], true)]
+    {
+        for file in FILES {
+            interrupt(&cluster, command, file).await?;
+            if blocks_start && file != FILES[0] {
+                let refusal = cluster.node("ada")?.run_to_end(&["run"]).await?.1;
+                assert!(refusal.contains("repeat `scrapd encrypt --new-key"), "{refusal}");
+            }
+        }
+        let (has_succeeded, output) = cluster.node("ada")?.run_to_end(command).await?;
+        assert!(has_succeeded, "{output}");
+        assert_eq!(plain_keys(&cluster, "ada")?, 0);
+        assert_eq!(read_recovery_key(&mut cluster).await?, key);
+    }
     cluster.end().await
 }

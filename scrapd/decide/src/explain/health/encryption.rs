@@ -1,4 +1,4 @@
-//! Reports locked nodes, and the data of an encrypted cluster that is stored in plain text.
+//! Reports locked nodes, failing key sources, and the data of an encrypted cluster that is stored in plain text.
 
 use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::node::{NodeRole, PlainData, PlainKind};
@@ -13,10 +13,16 @@ const GUIDE: &str = "docs/encryption.md#encrypt-an-existing-cluster";
 pub(super) fn reasons<'a>(input: &'a ViewInput<'_>) -> impl Iterator<Item = Finding> + 'a {
     let is_absent = |node: &&Node| !node.liveness.is_online() || input.raft.leader.is_none();
     let locked = input.cluster.members().filter(|node| input.raft.locked.contains(&node.id));
-    locked.filter(is_absent).map(|Node { name, .. }| {
+    let locked = locked.filter(is_absent).map(|Node { name, .. }| {
         let text = format!("node {name} is locked: its daemon runs, but cannot get its disk key");
         about_node(FindingCode::NodeLocked, name, text)
-    })
+    });
+    let online = input.cluster.members().filter(|node| node.liveness.is_online());
+    locked.chain(online.filter_map(|Node { id, name, .. }| {
+        let why = input.observed.nodes.get(id)?.encryption.as_ref()?.unlock_failure.as_ref()?;
+        let text = format!("node {name} would stay locked after a reboot: {why}");
+        Some(about_node(FindingCode::KeySourceFailing, name, text))
+    }))
 }
 
 /// A cluster counts as encrypted if one of its nodes has a disk key.

@@ -15,7 +15,7 @@ fn plain_nodes_are_named_only_in_an_encrypted_cluster() {
     let old = PlainData { kind: PlainKind::Replaced, name: "tank/old".to_owned() };
     for (node, plain) in [(1, vec![]), (2, vec![old])] {
         let report = world.state.observed.nodes.get_mut(&NodeId(node)).unwrap();
-        report.encryption = Some(NodeEncryption { sources: Vec::new(), plain });
+        report.encryption = Some(NodeEncryption { plain, ..NodeEncryption::default() });
     }
     assert_eq!(
         about_encryption(&world),
