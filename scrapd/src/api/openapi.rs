@@ -176,9 +176,13 @@ fn complete_operation(path: &str, method: &HttpMethod, is_led: bool, operation: 
     if let Some((_, name, text)) = OBJECT_PATHS.iter().find(|(start, ..)| path.starts_with(start)) {
         parameters.insert(0, parameter(name, ParameterIn::Path, Type::String, text));
     }
-    if *method == HttpMethod::Get && is_led && !NEVER_STALE.contains(&path) {
-        let text =
-            "Return the state of the node that receives the request, without asking the leader";
+    if *method == HttpMethod::Get && is_led {
+        let text = match NEVER_STALE.contains(&path) {
+            true => "Rejected, because only the leader may return a secret",
+            false => {
+                "Return the state of the node that receives the request, without asking the leader"
+            }
+        };
         parameters.push(query("stale", Type::Boolean, text));
     }
     if *method == HttpMethod::Post {
