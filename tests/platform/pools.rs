@@ -77,7 +77,7 @@ async fn missing_pool_affects_only_its_volumes() -> anyhow::Result<()> {
     assert!(on(&lab, &owner, "scrapctl api get /metrics").await?.contains(&series));
 
     restart(&lab, other, "zpool export $HDD").await?;
-    let checks = on(&lab, other, "! scrapd --config $DIR/scrapd.toml doctor 2>&1").await?;
+    let checks = on(&lab, other, "! scrapd doctor --config $DIR/scrapd.toml 2>&1").await?;
     assert!(checks.contains("-hdd is not available"), "{checks}");
     lab.wait_for_output(&["status"], &format!("pool bulk of node {other} is faulted")).await?;
     write(&lab, "two", 1).await?;
