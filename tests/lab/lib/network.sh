@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The network of the lab: the machine `lan` is a switch that connects nodes, client and router. Behind the router is the
-# machine `internet`. There is no route to the network of the host.
+# The network of the lab: the machine `lan` is a switch that connects nodes, client and router. Behind the router are the
+# machines `internet` and `vps`. There is no route to the network of the host.
 
 # Last byte of the IPv4 addresses. Nodes have 1 to 5.
 CLIENT=250 ROUTER=254
@@ -17,26 +17,49 @@ node_number() {
 }
 
 network_create() {
-  local pid
   machine_up lan
-  in_network lan ip link add br0 type bridge stp_state 0 forward_delay 0 mcast_snooping 0
-  in_network lan sysctl -qw net.ipv6.conf.br0.disable_ipv6=1 2>/dev/null || true
-  in_network lan ip link set br0 up
-  machine_up client
-  plug client "$CLIENT" fa
+  add_switch br0
+  add_switch br-wan
   machine_up router
   plug router "$ROUTER" ''
+  router_up router 1
+  [ "${OUTSIDE-}" != houses ] || house_b_create
+  machine_up client
+  plug client "$CLIENT" fa
+  vpn_up client
   machine_up internet
-  pid=$(machine_pid internet)
-  in_network router ip link add wan0 type veth peer name eth0 netns "$pid"
-  set_addresses router wan0 "$WAN4.1/24" "$WAN6:1/64"
-  set_addresses internet eth0 "$WAN4.8/24" "$WAN6:8/64"
-  set_routes internet "$WAN4.1" "$WAN6:1"
-  in_network router sysctl -qw net.ipv4.ip_forward=1
-  ! has_ipv6 || in_network router sysctl -qw net.ipv6.conf.all.forwarding=1
+  plug_wan internet eth0 8
+  [ -z "${OUTSIDE-}" ] || { machine_up vps && plug_wan vps eth0 9; }
   mkdir -p "$DIR/internet"
   echo 'the internet of the lab' >"$DIR/internet/index.html"
   (machine_exec internet setsid busybox httpd -f -p 80 -h "$DIR/internet") >"$DIR/internet.log" 2>&1 </dev/null &
+}
+
+add_switch() {
+  in_network lan ip link add "$1" type bridge stp_state 0 forward_delay 0 mcast_snooping 0
+  in_network lan sysctl -qw "net.ipv6.conf.$1.disable_ipv6=1" 2>/dev/null || true
+  in_network lan ip link set "$1" up
+}
+
+# router_up MACHINE NUMBER: connects a router to the internet. With a VPS, it has NAT for IPv4.
+router_up() {
+  plug_wan "$1" wan0 "$2"
+  in_network "$1" sysctl -qw net.ipv4.ip_forward=1
+  ! has_ipv6 || in_network "$1" sysctl -qw net.ipv6.conf.all.forwarding=1
+  [ -z "${OUTSIDE-}" ] || in_network "$1" nft 'add table ip nat;
+    add chain ip nat sources { type nat hook postrouting priority srcnat; oifname wan0 masquerade random; }'
+}
+
+# plug_wan MACHINE INTERFACE NUMBER: connects a machine to the internet. Only without NAT does it reach the addresses
+# behind the router.
+plug_wan() {
+  local port=$1
+  [ "$2" = eth0 ] || port=$1-wan
+  in_network lan ip link del "$port" 2>/dev/null || true
+  in_network lan ip link add "$port" up master br-wan type veth peer name "$2" netns "$(machine_pid "$1")" \
+    address "$(printf '02:5c:a9:00:08:%02x' "$3")"
+  set_addresses "$1" "$2" "$WAN4.$3/24" "$WAN6:$3/64"
+  [[ -n ${OUTSIDE-} || $2 != eth0 ]] || set_routes "$1" "$WAN4.1" "$WAN6:1"
 }
 
 # set_addresses MACHINE INTERFACE V4 V6: sets the addresses of an interface and enables it.
@@ -57,16 +80,20 @@ set_routes() {
 
 # plug MACHINE NUMBER NUMBER6: connects a machine to the switch and sets its addresses.
 plug() {
-  local pid
+  local pid switch=br0 house=00
+  case $(site_of "$1") in
+    wan) plug_wan "$1" eth0 "$(wan_number "$2")" && return ;;
+    b) switch=br-b house=01 ;;
+  esac
   pid=$(machine_pid "$1")
   # After a machine was killed, the kernel removes its old interface with a delay.
   in_network lan ip link del "$1" 2>/dev/null || true
   # A fixed MAC address stays valid in the ARP caches of other machines after a restart, as with real hardware.
-  in_network lan ip link add "$1" type veth peer name eth0 address "$(printf '02:5c:a9:00:00:%02x' "$2")" netns "$pid"
-  in_network lan ip link set "$1" master br0
+  in_network lan ip link add "$1" type veth peer name eth0 address "$(printf '02:5c:a9:00:%s:%02x' "$house" "$2")" netns "$pid"
+  in_network lan ip link set "$1" master "$switch"
   in_network lan ip link set "$1" up
   set_addresses "$1" eth0 "$LAN4.$2/16" "$LAN6:${3:-fe}/64"
-  [ "$1" = router ] || set_routes "$1" "$LAN4.$ROUTER" "$LAN6:fe"
+  [[ $1 == router* ]] || set_routes "$1" "$LAN4.$ROUTER" "$LAN6:fe"
 }
 
 # cable MACHINE up|down: enables or disables the port of the switch.

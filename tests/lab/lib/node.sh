@@ -25,9 +25,9 @@ on_node() {
 
 # Prints the configuration of a node.
 node_config() {
-  local node=$1 number run=$DIR/nodes/$1/run backend=$RUNTIME
+  local node=$1 run=$DIR/nodes/$1/run backend=$RUNTIME zone=shelf-$1 registry=$LAN4.$CLIENT
+  [ "${OUTSIDE-}" != houses ] || zone=house-$(site_of "$node") registry=$WAN4.$CLIENT
   [[ ,${JAIL-}, != *,$node,* ]] || backend=jail
-  number=$(node_number "$node")
   [ "${#run}" -le 70 ] || die "the path $run is longer than 70 bytes" "choose a shorter --dir"
   cat <<TOML
 data_dir = "$DIR/nodes/$node/data"
@@ -36,11 +36,11 @@ name = "$node"
 role = "$([ "$node" = "$WITNESS" ] && echo witness || echo data)"
 
 [labels]
-zone = "shelf-$node"
+zone = "$zone"
 
 [listen]
-api = "$LAN4.$number:7272"
-peer = "$LAN4.$number:7273"
+api = "$(node_address "$node"):7272"
+peer = "$(node_address "$node"):7273"
 
 [host]
 datasets = "$DATASETS"
@@ -53,7 +53,7 @@ TOML
     printf '\n[network]\nuplink = "eth0"\n'
   fi
   # Tests start a registry there.
-  printf '\n[registries]\n"docker.io" = ["http://%s:5000"]\n' "$LAN4.$CLIENT"
+  printf '\n[registries]\n"docker.io" = ["http://%s:5000"]\n' "$registry"
   # All clients of the lab use the same token and therefore share its limit.
   printf '\n[limits]\nrequests = 100000\n\n[log]\nfilter = "%s"\n' "$LOG_FILTER"
   case $TIMING in
@@ -86,6 +86,7 @@ node_up() {
   [ -z "${SYSTEM-}" ] || ln -sfn "$SYSTEM" "$folder/system"
   machine_up "$node"
   plug "$node" "$number" "$number"
+  vpn_up "$node"
   if [ -z "${SYSTEM-}" ]; then
     if [ -n "${DATA_SIZE-}" ]; then mount_data "$node"; fi
     if [ "$DATASETS" = zfs ]; then zfs_up "$node"; fi
@@ -168,5 +169,5 @@ node_kill() {
 # Succeeds if the node is ready according to its API, as seen from the client.
 node_is_ready() (
   machine_exec client env "PATH=$BIN_DIR:$PATH" HOME=/root "SCRAP_PASS=$(pass)" \
-    scrapctl --timeout 2s --server "$LAN4.$(node_number "$1"):7272" api get /readyz >/dev/null 2>&1
+    scrapctl --timeout 2s --server "$(node_address "$1"):7272" api get /readyz >/dev/null 2>&1
 )
