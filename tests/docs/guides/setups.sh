@@ -27,11 +27,11 @@ node_of() { query .status.node info "$1"; }
 # move GRAIN NODE
 move() { [ "$(node_of "$1")" = "$2" ] || ctl migrate "$1" --to "$2"; }
 
-# copied GRAIN: takes a snapshot, and waits until all nodes have it.
+# copied GRAIN [NODES]: takes a snapshot, and waits until all three nodes have it, or this number of them.
 copied() {
   local name=copied-$next-$SECONDS
   ctl snapshot "$1" "$name"
-  await "$1 is copied" query "any(.name == \"$name\" and (.nodes | length) == 3)" snapshots "$1"
+  await "$1 is copied" query "any(.name == \"$name\" and (.nodes | length) == ${2:-3})" snapshots "$1"
 }
 
 # now: lets the times of the page mean the present.
@@ -84,6 +84,45 @@ registry() {
   for image in vaultwarden/server:1.32.0 library/busybox:1.37 library/busybox:1.38; do
     umoci config --image "$layout:echo" --config.label "name=$image"
     on client "${copy[@]}" "oci:$layout:echo" "docker://127.0.0.1:5000/$image"
+  done
+}
+
+# Starts an SSH server on the machine `vps`, and points all names to it. Needs `registry`.
+vps() {
+  local key
+  tests/lab/ingress --name guides point "$WAN4.9"
+  for key in host root; do ssh-keygen -q -t ed25519 -N '' -f "$work/.$key-key"; done
+  echo "$WAN4.9 $(<"$work/.host-key.pub")" >"$work/.known-hosts"
+  printf '%s\n' "IdentityFile $work/.root-key" "UserKnownHostsFile $work/.known-hosts" 'BatchMode yes' >"$work/.ssh"
+  on vps mkdir /run/sshd
+  on vps "$(command -v sshd)" -f /dev/null -h "$work/.host-key" -o "AuthorizedKeysFile $work/.root-key.pub" \
+    -o 'StrictModes no' -o 'PidFile none' -o "SetEnv HOME=$work"
+  await 'sshd accepts the key' on ada ssh -F .ssh "root@$WAN4.9" true
+  replace vps.example.org "$WAN4.9"
+  replace 'ssh root@' 'ssh -F .ssh root@'
+  replace 'systemctl enable wg-quick@scrap && systemctl restart wg-quick@scrap' 'wg-quick down scrap; wg-quick up scrap'
+  allow ssh
+}
+
+# Runs the commands for the VPS that `proxy create` has just printed, except the installation of packages.
+printed_vps_commands() {
+  local printed
+  printed=$(grep 'ssh root@' "$work/.output" | grep -v apt-get)
+  on "$machine" bash -ec "$(replaced "$printed")"
+}
+
+# responds MACHINE ADDRESS HOST STATUS: requests a name at an address like a browser, and verifies its certificate.
+responds() {
+  [ "$(on "$1" curl -sSL -m 3 -o /dev/null -w '%{http_code}' --cacert "$NODES/../ingress/root.pem" \
+    -H 'Accept: text/html' --connect-to "::$2:" "https://$3/")" = "$4" ]
+}
+
+# runs_on NODE GRAIN...
+runs_on() {
+  local grain
+  for grain in "${@:2}"; do
+    await "$grain runs on $1" query ".status | .node == \"$1\" and .operation == null" info "$grain"
+    ctl wait "grain/$grain" --for healthy
   done
 }
 
@@ -232,6 +271,53 @@ page_ingress() {
   step 'scrapctl secret set cloudflare' <<<token
 }
 
+page_tunnel() {
+  cluster --nodes 1 --outside vps
+  network
+  registry
+  vps
+  step 'scrapctl proxy create'
+  ctl launch --image echo web --host web.home.example.org:80 --public
+  upto 'scrapctl info'
+  await 'the tunnel is open' query '.status.tunnel.state == "open"' info proxy
+  await 'the name is public' responds internet "$WAN4.9" web.home.example.org 200
+}
+
+# The machine `internet` is the phone.
+page_phones() {
+  local dashboard=scrap.home.example.org proxy=10.99.1.220 server
+  cluster --datasets dir --outside vps --timing default
+  ctl network create grains "$proxy-10.99.1.249"
+  registry
+  vps
+  on ada bash -c "$(replaced "scrapctl proxy create --domain home.example.org --tunnel vps.example.org \
+    --dashboard $dashboard")" | tee "$work/.output"
+  printed_vps_commands
+  await 'the dashboard has its certificate' responds client "$proxy" "$dashboard" 200
+  cp -R docs/examples/vpn "$work"
+  upto 'scrapctl push'
+  # The resolver of the lab.
+  ctl exec vpn -- sh -c "echo nameserver $WAN4.8 >/etc/resolv.conf"
+  upto 'scrapctl exec vpn -- /etc/service/vpn/phone ls'
+  await 'the dashboard rejects the internet' responds internet "$WAN4.9" "$dashboard" 403
+  # With this line, wg-quick would change the resolver of the host.
+  server=$(sed -n 's/^DNS = //p' "$work/home.conf")
+  on internet sh -c 'umask 077; grep -v ^DNS home.conf >/etc/wireguard/home.conf; wg-quick up home'
+  await 'the domain leads to the proxy' resolves "$server" "$dashboard" "$proxy"
+  await 'other names resolve' resolves "$server" www.example.org "$WAN4.9"
+  await 'the phone gets the dashboard' responds internet "$proxy" "$dashboard" 200
+  move vpn ben
+  copied vpn
+  power_off ben
+  await 'vpn has failed over' query '.status.node != "ben"' info vpn
+  await 'the phone gets the dashboard again' responds internet "$proxy" "$dashboard" 200
+  step 'scrapctl exec vpn -- /etc/service/vpn/phone rm'
+  responds internet "$proxy" "$dashboard" 000 || die 'the removed phone reaches the proxy'
+}
+
+# resolves SERVER NAME ADDRESS: queries a DNS server from the machine `internet`.
+resolves() { on internet busybox nslookup -type=a "$2" "$1" | grep -Fx "Address: $3"; }
+
 page_firewall() {
   cluster
   machine=client
@@ -355,6 +441,90 @@ page_forecast() {
   replace attic shelf-ben
 }
 
+page_two_houses() {
+  local first name
+  local -A invitations=()
+  cluster --bare --outside houses --timing default
+  allow '(umask' systemctl scrapd echo
+  replace house-b.example.org "$WAN4.2"
+  replace cleo.example.org "$WAN4.13"
+  replace 'systemctl enable --now wg-quick@vpn' 'wg-quick up vpn'
+  for machine in ada ben cleo; do
+    next=0 && step '(umask'
+    replace "KEY-OF-${machine^^}" "$(<"$work/.output")"
+  done
+  first=$next
+  for machine in ada ben cleo; do
+    block ini | sed "/^Address/s/\.1\//.$(lab_function node_number "$machine")\//" |
+      on "$machine" sh -c 'cat >/etc/wireguard/vpn.conf'
+    next=$first && step systemctl
+    # The zones are those of the page.
+    lab_function node_config "$machine" | sed -E '/^zone =/d; s/"[0-9.]+(:727[23])"/"vpn\1"/' \
+      >"$NODES/$machine/scrapd.toml"
+  done
+  # These options need a new configuration, or systemd.
+  replace ' --interface vpn' ''
+  replace ' --dataset tank/scrap' ''
+  replace ' --start' ''
+  machine=ada
+  step 'scrapd init'
+  lab daemon ada start
+  for name in ben cleo; do
+    step 'scrapctl node add'
+    invitations[$name]=$(grep -o 'scrap1/[^ ]*' "$work/.output")
+  done
+  first=$next
+  for machine in ben cleo; do
+    replace scrap1/home/… "${invitations[$machine]}"
+    next=$first && step echo
+    lab daemon "$machine" start
+    on ada scrapctl wait "node/$machine" --for online
+  done
+  machine=ada
+  registry
+  vps
+  step 'scrapctl proxy create'
+  printed_vps_commands
+  move proxy ada
+  upto 'scrapctl migrate'
+  lose_house_a
+  step 'scrapctl migrate'
+  runs_on ada proxy vault
+  await 'house A responds again' responds internet "$WAN4.9" vault.home.example.org 200
+}
+
+# lab_function FUNCTION ARGUMENT...: calls a function of the lab, with its options.
+lab_function() {
+  DIR=$LAB_HOME/guides NAME=guides bash -ec '. "$DIR/lab.conf"
+    for part in common network houses zfs node; do . "tests/lab/lib/$part.sh"; done; "$@"' bash "$@"
+}
+
+# Cuts the power and the line of house A until house B serves the public name.
+lose_house_a() {
+  local request=(responds internet "$WAN4.9" vault.home.example.org 200) start
+  runs_on ada proxy vault
+  await 'house A responds' "${request[@]}"
+  copied proxy 2
+  copied vault 2
+  await 'the cluster is healthy' ctl status
+  ctl status
+  ctl forecast --zone house-a
+  # This directory of a machine is in memory.
+  on ada cp -a /etc/wireguard .wireguard
+  on router ip link set wan0 down
+  lab kill ada
+  machine=ben start=$SECONDS
+  await 'house B responds' "${request[@]}"
+  echo "house B responds after $((SECONDS - start)) s"
+  runs_on ben proxy vault
+  on router ip link set wan0 up
+  lab start ada
+  on ada sh -c 'cp -a .wireguard/. /etc/wireguard && wg-quick up vpn'
+  lab daemon ada start
+  ctl wait node/ada --for online
+  machine=ada
+}
+
 page_power() {
   cluster
   small_debian
@@ -415,6 +585,15 @@ page_monitoring() {
   ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Node, metadata: {name: ben}, spec: {streams: {maxRate: 16KiB}}}'
   ctl exec web -- dd if=/dev/urandom of=/large bs=1M count=10
   replace ID "$(ctl -o name migrate web --to ben --no-wait)"
+}
+
+page_dashboard() {
+  cluster
+  network
+  registry
+  tests/lab/ingress --name guides forward 10.99.1.100
+  step 'scrapctl proxy create'
+  await 'the name leads to the dashboard' responds client 10.99.1.100 scrap.home.example.org 200
 }
 
 page_notifications() {

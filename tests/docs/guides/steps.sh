@@ -46,6 +46,13 @@ cluster() {
 # replace TEXT VALUE: replaces a placeholder in the following commands. Later calls take precedence.
 replace() { texts=("$1" "${texts[@]}") values=("$2" "${values[@]}"); }
 
+# replaced TEXT: prints a text with the values of its placeholders.
+replaced() {
+  local text=$1 at
+  for at in "${!texts[@]}"; do text=${text//"${texts[at]}"/"${values[at]}"}; done
+  printf '%s\n' "$text"
+}
+
 # allow WORD...: lets commands begin with these words instead of `scrapctl`. The machines of a lab share the files of
 # the host, so a command such as `rm` must not run only because a page has got it.
 allow() { programs+=("$@"); }
@@ -58,6 +65,9 @@ yaml() {
   done
   die "docs/$page has no YAML with \`$1\`"
 }
+
+# block LANGUAGE: prints the blocks of the page in this language, with the values of their placeholders.
+block() { replaced "$(sed -n "/^\`\`\`$1\$/,/^\`\`\`/{/^\`\`\`/!p}" "docs/$page")"; }
 
 # upto TEXT: runs the commands before the next one that begins with this text.
 upto() {
@@ -88,12 +98,12 @@ run_before() { while [ "$next" -lt "$1" ]; do run_next 0 </dev/null; done; }
 
 # run_next STATUS: runs the next command unless it is left out. Its output is also in `$work/.output`.
 run_next() {
-  local command=${commands[next]} name=${names[next]} place=docs/$page:${lines[next]} at status=0
+  local command=${commands[next]} name=${names[next]} place=docs/$page:${lines[next]} status=0
   next=$((next + 1))
   if [ -n "${left_out["$page $name"]-}" ]; then echo "== left out $place: $name" && return; fi
   is_among "${command%%[ =$'\n']*}" "${programs[@]}" ||
     die "$place: \`$name\` is neither run nor left out" "allow it in setups.sh, or list it in left-out.txt"
-  for at in "${!texts[@]}"; do command=${command//"${texts[at]}"/"${values[at]}"}; done
+  command=$(replaced "$command")
   echo "== $(date +%T) $place, on $machine: $command"
   # A lab has no internet, so the recipe fills its cache outside of it.
   if [[ $command =~ \$\(("$RECIPES"[^\)]*)\) ]]; then (cd "$work" && bash -c "${BASH_REMATCH[1]}") </dev/null; fi
