@@ -25,6 +25,7 @@ scrap_services: []
 # mail_aliases:
 #   info@example.org: [ana@example.org]
 # mail_acme: {email: ana@example.org}
+# mail_tunnel: vps.example.org    # receive and send through a VPS
 
 # xmpp_domain: example.org
 # xmpp_users:

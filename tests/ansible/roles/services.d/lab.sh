@@ -8,9 +8,9 @@ TOOLS=(go-sendxmpp taskwarrior python3-aiosmtpd python3-attr python3-public pyth
 
 lab() { "$ROOT/tests/lab/lab" --name "$NAME" "$@"; }
 
-# client CMD...: runs a command on the client of the lab, in the working directory of the test.
+# client CMD...: runs a command on the client of the lab, or on MACHINE, in the working directory of the test.
 client() {
-  lab client -- env -C "$WORK" "HOME=$WORK/home" LC_ALL=C.UTF-8 timeout "${LIMIT:-120}" "$@"
+  lab exec "${MACHINE:-client}" -- env -C "$WORK" "HOME=$WORK/home" LC_ALL=C.UTF-8 timeout "${LIMIT:-120}" "$@"
 }
 
 ctl() { client scrapctl --quiet "$@"; }
@@ -104,13 +104,15 @@ serve() {
 }
 
 start_lab() {
+  local options=()
+  [ "$MODE" != tunnel ] || options=(--outside vps)
   # On zfs-fuse, root in a container cannot change owners, which most of the packages do.
-  lab up --datasets dir --runtime lxc --timing swift
+  lab up --datasets dir --runtime lxc --timing swift "${options[@]}"
   ln -s "$WORK"/archive/* "$LAB_HOME/$NAME/internet"
-  if [ "$INGRESS" = yes ]; then
+  if [ "$MODE" = ingress ]; then
     start_ingress
   else
-    serve dns tools/usr/sbin/dnsmasq --keep-in-foreground --conf-file="$PARTS/dnsmasq.conf"
+    serve dns tools/usr/sbin/dnsmasq --keep-in-foreground --conf-file="$PARTS/dnsmasq.conf" --pid-file="$WORK/dns.pid"
   fi
   LIMIT=600 ctl template import debian template.tar
   rm "$WORK/template.tar"

@@ -46,14 +46,18 @@ await_sink() {
 
 has_learned() { inside mail rspamc stat | grep -E "BAYES_$1 .* learned: 1;"; }
 
-mail_use() {
-  fetch_certificate mail
+start_sink() {
   # The sink verifies signatures with the record that the role has printed.
   grep -m 1 '^ *"mail._domainkey.example.org. TXT' "$WORK/mail-first.log" |
     sed 's/.* TXT \\"//; s/\\" \\"//g; s/\\".*//' >"$WORK/dkim-record"
   mkdir -p "$WORK/sink"
   serve sink env PYTHONPATH=tools/usr/lib/python3/dist-packages /usr/bin/python3 -B "$PARTS/mail_sink.py" "$INTERNET"
   wait_until 60 'the sink listens' grep -q listening "$WORK/sink.log" || die "no mail sink: $(cat "$WORK/sink.log")"
+}
+
+mail_use() {
+  fetch_certificate mail
+  start_sink
   mail_receive
   mail_submit
   mail_filter

@@ -1,6 +1,6 @@
 """A mail server on the address in the first argument: an MX on port 25, and a relay host on 587.
 
-Writes each message to `sink/SUBJECT`, after a line with the port, the login and the DKIM result.
+Writes each message to `sink/SUBJECT`, after a line with the port, the login, the DKIM result and the client.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ class Sink:
 
     async def handle_DATA(self, _server: object, session: Any, envelope: Any) -> str:  # noqa: ANN401, N802
         """Store a message."""
-        store(self.port, envelope.content, login=bool(session.authenticated))
+        store(self.port, envelope.content, session.peer[0], login=bool(session.authenticated))
         return "250 stored"
 
 
-def store(port: int, content: bytes, *, login: bool) -> None:
+def store(port: int, content: bytes, client: str, *, login: bool) -> None:
     """Verify the signature of a message, and write both in one step."""
     record = Path("dkim-record").read_bytes().strip()
     signed = dkim.verify(content, dnsfunc=lambda *_, **__: record)
-    summary = f"port={port} login={'yes' if login else 'no'} dkim={'pass' if signed else 'fail'}\n"
+    summary = f"port={port} login={'yes' if login else 'no'} dkim={'pass' if signed else 'fail'} client={client}\n"
     subject = email.message_from_bytes(content)["Subject"]
     draft = Path("sink", f".{subject}")
     draft.write_bytes(summary.encode() + content)

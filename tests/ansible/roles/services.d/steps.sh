@@ -52,7 +52,7 @@ play_unchanged() {
 # play_rejected PLAYBOOK TEXT VARIABLES: fails unless the playbook rejects the variables with the text.
 play_rejected() {
   if run_playbook "$1" rejected --extra-vars "$3"; then die "$1.yml accepted $3"; fi
-  expect "the error of $1.yml" "$2" grep -A 40 '^fatal' "$WORK/$1-rejected.log"
+  expect "the error of $1.yml" "$2" grep -A 100 '^fatal' "$WORK/$1-rejected.log"
 }
 
 # written_files GRAIN: lists the files that were changed since `mark`, except the traces that every module leaves.

@@ -42,6 +42,13 @@ argument_specs:
         description: Name of the DKIM key. Another name creates another key.
         type: str
         default: mail
+      mail_tunnel:
+        description:
+          - Name or IP address of a VPS through which the server receives and sends mail, and which clients connect to.
+          - Add C(:PORT) if WireGuard cannot use UDP port 51820 there.
+          - The playbook needs this variable also on C(localhost), to add the tunnel to the grain.
+        type: str
+        default: ""
       mail_relay_host:
         description: DNS name of a server that sends all outgoing mail. It must have a valid certificate.
         type: str

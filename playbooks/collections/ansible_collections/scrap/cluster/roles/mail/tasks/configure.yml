@@ -40,6 +40,7 @@
   vars:
     service_acme_name: "{{ mail_hostname }}"
     service_acme_services: [dovecot, postfix]
+    service_acme_tunnel: "{{ mail_tunnel }}"
     service_group: "0"
   when: mail_acme | length > 0
 

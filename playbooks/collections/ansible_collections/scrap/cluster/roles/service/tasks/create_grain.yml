@@ -27,6 +27,14 @@
         | select | unique | list }}
   when: service_role in ['mail', 'xmpp'] and service_order | length > 0
 
+# The keys of a tunnel in the manifest have priority.
+- name: Add the tunnel to the manifest
+  ansible.builtin.set_fact:
+    service_manifest: "{{ {'spec': {'tunnel': service_tunnel}} | combine(service_manifest, recursive=true) }}"
+  vars:
+    service_tunnel: {endpoint: "{{ mail_tunnel }}", ports: [25, 465, 587, 993], outbound: [25]}
+  when: service_role == 'mail' and mail_tunnel | default('', true) != ''
+
 - name: Create the grain for {{ service_role }}
   module_defaults:
     scrap.cluster.info: "{{ service_client }}"
