@@ -84,6 +84,7 @@ features! {
         ChildVolumes: "copies and backups of the children of an adopted dataset",
         ProtectedTargets: "`protected` and `password` of targets, and the test of append-only servers",
         VolumePools: "`pool` of volumes",
+        Tunnels: "tunnels, a name for the dashboard, and placement by the subnets of nodes",
     }
 }
 

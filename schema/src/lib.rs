@@ -32,5 +32,6 @@ pub mod strict;
 pub mod text;
 pub mod time;
 pub mod timing;
+pub mod tunnel;
 pub mod unit;
 pub mod version;

@@ -31,7 +31,7 @@ pub use child_datasets::ChildDatasets;
 pub use disks::{DiskFacts, DiskHealth, MemberRole, PoolMember, Smart};
 pub use encryption::{NodeEncryption, PlainData, PlainKind};
 pub use migration_facts::MigrationFacts;
-pub use offer::{DeviceKind, NodeDevice, NodeOffer};
+pub use offer::{DeviceKind, Lan, NodeDevice, NodeOffer};
 pub use pool::{
     POOL_FULL_PERCENT, POOL_SYNC_PERCENT, PoolFacts, PoolState, VolumePool, VolumePools,
 };
@@ -346,6 +346,9 @@ pub struct GrainReport {
     /// For the owner of the proxy: the last check of each name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub routes: BTreeMap<crate::spec::HostName, crate::route::RouteCheck>,
+    /// For a running grain with a tunnel.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<crate::tunnel::TunnelReport>,
     /// For the owner and the synchronous copy of a grain with synchronous replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<SyncReport>,

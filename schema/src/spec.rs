@@ -30,6 +30,7 @@ mod route;
 mod sync;
 mod target;
 mod template;
+mod tunnel;
 mod updates;
 mod volume;
 mod workload;
@@ -44,7 +45,8 @@ pub use health::{Check, ExecCheck, Health, HttpCheck, ListenCheck, Probe, Servic
 pub use network::{Cidr, Discovery, GrainNetwork, NetworkSpec, Range, number};
 pub use policy::{Failover, FailoverMode, Policy, Replicate, SnapshotRetention};
 pub use route::{
-    Acme, DnsChallenge, GRAIN_DOMAIN, HostName, PROXY_SERVICE, ProxySpec, RETRY_AFTER, Scheme,
+    Acme, DASHBOARD_PORT, DnsChallenge, GRAIN_DOMAIN, HostName, PROXY_SERVICE, ProxySpec,
+    RETRY_AFTER, Scheme,
 };
 pub use sync::{ReplicationMode, WithoutCopy};
 pub use target::{
@@ -52,6 +54,7 @@ pub use target::{
     TargetSpec, ZfsTarget,
 };
 pub use template::{PROCESS, Template};
+pub use tunnel::{Endpoint, Tunnel, TunnelPort};
 pub use updates::UpdateWindow;
 pub use volume::{Adoption, CHILDREN_MAX, ChildVolume, FoundChild, VolumeMount, VolumeSpec};
 pub use workload::Workload;
@@ -123,6 +126,9 @@ pub struct GrainSpec {
     /// Makes this grain the proxy of the cluster, which serves the `host` names of all others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<ProxySpec>,
+    /// Makes ports of the grain public through a VPS, on whichever node it runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<Tunnel>,
     /// How the owner checks whether the grain is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,

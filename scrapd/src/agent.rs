@@ -56,7 +56,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::backup;
-use crate::grains::{names, proxy, shared};
+use crate::grains::{names, proxy, shared, tunnels};
 use crate::local::agent_state::handle::Handle;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::scan_datasets;
@@ -200,6 +200,7 @@ fn start_loops(
     crate::grains::apps::start(local, tasks, shutdown);
     tasks.spawn(names::update_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(proxy::maintain(local.clone(), shutdown.clone()));
+    tasks.spawn(tunnels::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(shared::maintain(local.clone(), shutdown.clone()));
     tasks.spawn(backup::run(local.clone(), shutdown.clone()));
 }

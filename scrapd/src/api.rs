@@ -215,6 +215,7 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Integration), routes!(availability::list))
         .add(RequiredRole::Grain(Role::Integration), routes!(availability::get))
         .add(RequiredRole::Some(Role::Integration), routes!(routes::list))
+        .add(ADMIN, routes!(settings::tunnels::file))
         .add(GRAIN_OPERATOR, routes!(grains::put, grains::patch, grains::delete))
         .add(GRAIN_OPERATOR, routes!(names::rename_grain))
         .add(OPERATOR, routes!(grains::undelete))

@@ -1,4 +1,5 @@
-//! Works with the data of grains on this node: their streams, templates, snapshots, orphans, logs and names.
+//! Works with the data of grains on this node: their streams, templates, snapshots, orphans, logs, names and
+//! tunnels.
 //!
 //! **Invariant:** `scrap-decide` or a request of a user has asked for everything that these modules change.
 
@@ -11,3 +12,4 @@ pub(crate) mod shared;
 pub mod snapshots;
 pub mod templates;
 pub mod transfer;
+pub(crate) mod tunnels;

@@ -19,3 +19,4 @@ mod recovery_slot;
 pub(crate) mod relocation;
 pub mod secrets;
 pub mod traffic;
+pub mod tunnel_keys;

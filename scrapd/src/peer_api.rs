@@ -43,8 +43,8 @@ use crate::peer::messages::{
     HEADER_FEATURES, HEADER_OFFER, HEADER_STREAM, LogQuery, OfferBody, PREFETCH, PoolFeatures,
 };
 use crate::peer::relocation::move_connection;
-use crate::peer::secrets;
 use crate::peer::traffic::{StreamId, new_stream_id};
+use crate::peer::{secrets, tunnel_keys};
 use crate::trust::Caller;
 
 /// Maximum size of a renewal: a report about a few thousand grains.
@@ -72,6 +72,7 @@ pub fn routes(local: Arc<LocalNode>, leader: LeaderState) -> Router {
         .route("/peer/blobs/{digest}", get(blob))
         .route("/peer/prune-images/{known}", post(prune_images))
         .route("/peer/secrets/{grain}/{known}", get(secrets_of))
+        .route("/peer/tunnels/{grain}/{known}", get(tunnel_keys_of))
         .route("/peer/logs/{grain}", get(log_of))
         .route("/peer/targets/{target}/{known}", get(backups::target_keys))
         .route("/peer/lock-owner", post(backups::lock_owner))
@@ -229,6 +230,20 @@ async fn secrets_of(
     let opened = secrets::open(&local.certificates, grain).map_err(conflict)?;
     let no_key = "this node does not have the CA key, which decrypts secrets";
     Ok(Json(opened.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
+}
+
+/// Returns the keys for the tunnel of a grain in the same way.
+async fn tunnel_keys_of(
+    State(local): State<Arc<LocalNode>>,
+    Extension(caller): Extension<Caller>,
+    Path((grain, applied)): Path<(String, u64)>,
+) -> Answer {
+    let grain: GrainId = parse(&grain)?;
+    let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
+    authorize(&local, caller, applied, accepts, "secrets of a grain").await?;
+    let keys = tunnel_keys::derive(&local.certificates, grain).map_err(conflict)?;
+    let no_key = "the grain has no tunnel, or this node does not have the CA key";
+    Ok(Json(keys.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
 }
 
 /// Returns what this node has written to the log of a grain to the node that owns the grain.

@@ -21,6 +21,7 @@ mod name;
 mod recovery;
 mod seal;
 mod tls;
+mod tunnel;
 mod verifier;
 
 pub use authority::{Authority, CertificateSigningRequest, CertificateSubject, ip_addresses};
@@ -35,6 +36,7 @@ pub(crate) use locked::{LOCKED_ALERT, is_locked_alert, tls_error};
 pub use recovery::RecoveryKey;
 pub use seal::SecretCipher;
 pub use tls::{ClusterTlsAcceptor, Trust, certified_generation, certified_node, feed, since_1970};
+pub use tunnel::TunnelKey;
 
 #[cfg(test)]
 mod tests;

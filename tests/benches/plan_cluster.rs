@@ -260,6 +260,7 @@ fn spec(id: u64) -> GrainSpec {
         second_network: None,
         ingress: Vec::new(),
         proxy: None,
+        tunnel: None,
         egress: Egress::default_rules(),
         health: None,
         policy: Policy::standard_name(),
@@ -314,6 +315,7 @@ fn report(owner: bool, copies: BTreeMap<NodeId, CopyReport>) -> GrainReport {
         start_fails: false,
         egress_drops: None,
         routes: Default::default(),
+        tunnel: None,
         sync: None,
         migration,
     }

@@ -138,6 +138,9 @@ pub struct GrainStatus {
     /// Its names at the proxy.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub routes: Vec<crate::route::RouteView>,
+    /// Its tunnel to a VPS.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub tunnel: Option<crate::tunnel::TunnelView>,
     /// For a volume: the grains that mount it.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub used_by: Vec<super::VolumeUser>,

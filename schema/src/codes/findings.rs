@@ -91,6 +91,8 @@ code_list! {
             CertificateExpiring: "Certificates end soon, or have ended." => "the log of the proxy has the reason: docs/ingress.md#if-a-certificate-is-missing",
             ProxyStopped: "Grains have names, but the proxy is stopped." => "scrapctl start {}",
             RouteFailing: "A grain runs, but does not answer through the proxy." => "compare `port` and `scheme` of its name with the service: scrapctl info {}",
+            TunnelDown: "A grain runs, but its tunnel to a VPS does not work." => "see docs/tunnel.md#if-the-tunnel-is-down; for the file of the VPS: scrapctl network tunnel {}",
+            GrainUnreachable: "A grain runs in a subnet or a house where its clients cannot reach it." => "see what keeps it from the other nodes: scrapctl place {} --explain",
             DataInOneZone: "All data of grains are in one zone, although another zone has a node for data." => "scrapctl info {}",
             GitFailed: "A commit of the followed git branch cannot be applied." => "correct the cause, and push a commit, which can be empty",
             GitUndone: "An update from the followed git branch was undone." => "correct or revert the commit; for the cause: scrapctl logs {}",

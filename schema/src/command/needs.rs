@@ -40,7 +40,10 @@ impl Needs for Command {
             Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
             Self::ResizeGrain { grain, epoch, reserved, disk_limit } => Some(Feature::AutoSizes),
-            Self::OfferChanged { node, offer } => Some(Feature::Devices),
+            Self::OfferChanged { node, offer } if *offer == offer.clone().without_network() => {
+                Some(Feature::Devices)
+            }
+            Self::OfferChanged { node, offer } => Some(Feature::Tunnels),
             Self::RecordOutages { node, outages } => Some(Feature::Availability),
             Self::AdoptChildren { grain, children } => Some(Feature::ChildVolumes),
             Self::ChangeTiming { timing } => Some(Feature::TimingChange),

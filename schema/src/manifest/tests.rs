@@ -192,7 +192,7 @@ fn explain_rejects_unknown_paths_with_a_hint() {
         "grain.spec.replicas",
         expect![[r#"
             `grain.spec` has no key `replicas`
-              hint: use one of `adopt`, `app`, `backup`, `command`, `devices`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `pool`, `proxy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`, `volumes`"#]],
+              hint: use one of `adopt`, `app`, `backup`, `command`, `devices`, `egress`, `env`, `health`, `ingress`, `network`, `placement`, `policy`, `pool`, `proxy`, `resources`, `running`, `secondNetwork`, `secrets`, `stop`, `template`, `tunnel`, `volumes`"#]],
     );
     check_explain(
         "grain.spec.running.always",

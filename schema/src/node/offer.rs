@@ -1,11 +1,11 @@
-//! The devices and directories that a node offers to grains.
+//! The devices, the directories and the network that a node offers to grains.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::Name;
-use crate::spec::{DeviceSource, UsbId};
+use crate::spec::{Cidr, DeviceSource, UsbId};
 
 /// What a node can attach to grains. It changes while the daemon runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,51 @@ pub struct NodeOffer {
     pub directories: BTreeSet<Name>,
     /// Why its containers cannot write to volumes, as a predicate. `None`: they can.
     pub lacks_idmap: Option<String>,
+    /// The network at its uplink. Nodes before version 0.1.7 do not report it.
+    #[serde(skip_serializing_if = "Lan::is_unknown")]
+    pub lan: Lan,
+    /// Why it cannot create tunnels, as a predicate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lacks_tunnel: Option<String>,
+}
+
+impl NodeOffer {
+    /// Returns the part that nodes before version 0.1.7 can store.
+    #[must_use]
+    pub fn without_network(self) -> Self {
+        Self { lan: Lan::default(), lacks_tunnel: None, ..self }
+    }
+}
+
+/// The network at the uplink of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Lan {
+    /// The subnets in which the node has an address.
+    pub subnets: BTreeSet<Cidr>,
+    /// The MAC address of its IPv4 router.
+    pub router: Option<String>,
+}
+
+impl Lan {
+    fn is_unknown(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the subnets that both have.
+    pub fn shared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Cidr> {
+        self.subnets.intersection(&other.subnets)
+    }
+
+    /// Fills in what is missing while the cable is out, or while the router does not respond.
+    #[must_use]
+    pub fn or(self, before: &Self) -> Self {
+        if self.is_unknown() {
+            return before.clone();
+        }
+        let is_same = self.shared_with(before).next().is_some();
+        Self { router: self.router.or_else(|| before.router.clone().filter(|_| is_same)), ..self }
+    }
 }
 
 /// A device of a node.

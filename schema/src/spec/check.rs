@@ -20,6 +20,7 @@ mod network;
 mod route;
 mod shared;
 mod sync;
+mod tunnel;
 
 const LABELS_MAX: usize = 64;
 const LABEL_LENGTH_MAX: usize = 63;
@@ -76,6 +77,9 @@ impl Validate for GrainSpec {
         self.addresses(faults);
         self.shared(faults);
         self.routes(faults);
+        if let Some(tunnel) = &self.tunnel {
+            faults.part_with("/tunnel", |own| self.tunnel_faults(tunnel, own));
+        }
         faults.part("/health", &self.health);
         self.services(faults);
         if let Some(backup) = &self.backup {

@@ -15,7 +15,7 @@ use super::{
     GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec,
     Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
     Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop, TargetCredentials,
-    TargetSpec, TcpCheck, Template, UpdateWindow, VolumeMount, VolumeSpec, ZfsTarget,
+    TargetSpec, TcpCheck, Template, Tunnel, UpdateWindow, VolumeMount, VolumeSpec, ZfsTarget,
 };
 use crate::access::{Grant, Invited};
 use crate::availability::Availability;
@@ -63,13 +63,14 @@ macro_rules! needs {
 needs! {
     GrainSpec { template, command, env, secrets, policy, running, pool, adopt }
         uses(
-            app, resources, volumes, devices, network, second_network, ingress, egress, proxy, health, backup,
-            placement, stop
+            app, resources, volumes, devices, network, second_network, ingress, egress, proxy, tunnel, health,
+            backup, placement, stop
         )
         => {
             SecondNetwork if second_network.is_some(),
             Volumes if *template == Template::Volume,
             VolumePools if pool.is_some(),
+            Tunnels if proxy.is_some() && ingress.iter().any(|rule| rule.host.is_some()),
             AutoSizes if app.is_some() && [resources.cpu.0, resources.memory.0, resources.disk.0].contains(&0)
         };
     VolumeSpec { size, policy, pool, adopt } uses(placement) => { Volumes if true, VolumePools if pool.is_some() };
@@ -102,6 +103,7 @@ needs! {
     Ingress { port, ports, protocol, from, host, public, scheme, tls, auth, auth_path, proxy_protocol }
         => { Routes if host.is_some() };
     ProxySpec { domains, certificates, local, not_local } uses(acme) => { Routes if true };
+    Tunnel { endpoint, ports, outbound } => { Tunnels if true };
     Acme { email, server, server_root, retry_after } uses(dns);
     DnsChallenge { provider, secrets, resolvers };
     Egress { port, ports, protocol, to };

@@ -15,6 +15,8 @@ use crate::unit::Span;
 
 /// The service of the proxy's application that gets the routes.
 pub const PROXY_SERVICE: &str = "traefik";
+/// The port of a name of the proxy itself. It stands for the API port of the proxy's node, which serves the dashboard.
+pub const DASHBOARD_PORT: u16 = 7272;
 /// The domain under which grains find each other.
 pub const GRAIN_DOMAIN: &str = "grain.internal";
 /// Let's Encrypt allows five failed orders for each name and hour.
@@ -224,6 +226,12 @@ impl GrainSpec {
     /// Returns the names of the grain.
     pub fn hosts(&self) -> impl Iterator<Item = &HostName> {
         self.ingress.iter().filter_map(|rule| rule.host.as_ref())
+    }
+
+    /// Returns the rule with the name of the dashboard, if this is the proxy.
+    #[must_use]
+    pub fn dashboard(&self) -> Option<&Ingress> {
+        self.proxy.as_ref().and_then(|_| self.ingress.iter().find(|rule| rule.host.is_some()))
     }
 
     /// Removes the names that match. A port stays open only if its rule has `from`.

@@ -151,6 +151,7 @@ impl From<VolumeSpec> for GrainSpec {
             ingress: Vec::new(),
             egress: Egress::default_rules(),
             proxy: None,
+            tunnel: None,
             health: None,
             policy,
             backup: None,

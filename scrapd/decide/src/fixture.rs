@@ -297,6 +297,7 @@ pub(crate) fn text(name: &str) -> GrainDefinition {
         second_network: None,
         ingress: Vec::new(),
         proxy: None,
+        tunnel: None,
         egress: Egress::default_rules(),
         health: None,
         policy: "prompt".parse().unwrap(),
@@ -362,6 +363,7 @@ pub(crate) fn data(head: &str, owner: bool, epoch: Epoch) -> GrainReport {
         start_fails: false,
         egress_drops: None,
         routes: Default::default(),
+        tunnel: None,
         sync: None,
         migration: Default::default(),
     }

@@ -14,7 +14,7 @@ pub(crate) mod battery;
 pub(crate) mod copies;
 pub(crate) mod drain;
 pub(crate) mod failover;
-mod follow_mounts;
+mod follow;
 pub mod lease;
 pub mod migration;
 mod operations;
@@ -119,7 +119,7 @@ fn plan_stable_grain(
     {
         return;
     }
-    follow_mounts::begin(view, grain, loads, plan);
+    follow::begin(view, grain, loads, plan);
     if let Some(health_error) = &grain.health_error
         && grain.maintenance.is_none()
         && grain.should_run()

@@ -23,6 +23,7 @@ use crate::facts::observed::Observed;
 use crate::state::cluster::{Cluster, Grain, Node, TemplateState};
 use crate::state::rules::NodeDevices;
 
+pub(crate) use houses::{Anchors, are_apart};
 use network::lacks_network;
 use platform::lacks_platform;
 pub use platform::stores_only;
@@ -35,6 +36,7 @@ use round::{NodeCandidate, anti_affinity_conflicts, reported_size};
 pub use unfit::Unfit;
 
 mod groups;
+mod houses;
 mod network;
 mod platform;
 mod round;
@@ -195,7 +197,10 @@ pub fn place(cluster: &Cluster, observed: &Observed, wanted: PlacementRequest<'_
 struct PlacementContext<'a> {
     cluster: &'a Cluster,
     wanted: PlacementRequest<'a>,
+    loads: &'a Loads<'a>,
     conflicts: &'a BTreeMap<NodeId, String>,
+    /// A node in the house that the grain prefers, if the cluster has several.
+    home: Option<&'a Node>,
     /// The template of the grain, if it is one of the cluster.
     template: Option<&'a TemplateState>,
     /// The space that it needs.
@@ -216,7 +221,12 @@ impl Loads<'_> {
         let unlimited = wanted.grain.filter(|it| it.spec.resources.disk.0 == 0);
         let files = unlimited.map_or(Bytes(0), |it| reported_size(&self.candidates, it));
         let size = wanted.reserved().disk.max(files);
-        let view = PlacementContext { cluster, wanted, conflicts, template, size };
+        let has_choice = self.anchors.has_houses
+            && wanted.spec.network.is_some()
+            && wanted.spec.placement.prefer.is_none();
+        let home = has_choice.then(|| self.anchors.home(cluster, wanted.grain)).flatten();
+        let view =
+            PlacementContext { cluster, wanted, loads: self, conflicts, home, template, size };
         let mut ranking = Ranking::default();
         for candidate in candidates {
             let unfit = unfit_reasons(view, candidate);
@@ -290,7 +300,10 @@ fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Opti
 fn cannot_run(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, unfit: &mut Vec<Unfit>) {
     let (node, load, wanted) = (candidate.node, &candidate.load, view.wanted);
     unfit.extend(lacks_kind(view, candidate));
-    unfit.extend(lacks_network(wanted.spec, &node.facts));
+    unfit.extend(lacks_network(view.cluster, wanted.spec, node));
+    let other_house =
+        |it| view.loads.anchors.other_house(view.cluster, it, node, |it| view.loads.node_of(it));
+    unfit.extend(wanted.grain.and_then(other_house));
     let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };
     unfit.extend(devices.lacks(wanted.grain, wanted.spec).map(|why| Unfit::Offer { why }));
     for (key, value) in &wanted.spec.placement.require {
@@ -340,6 +353,8 @@ const SPREAD_POINTS: i64 = 200;
 const CAN_RUN_POINTS: i64 = 400;
 /// Points for a node with the pool that a volume prefers.
 const POOL_POINTS: i64 = 300;
+/// Points for the house in which the clients of a grain reach its address. They outweigh free resources and a copy.
+const HOUSE_POINTS: i64 = 380;
 /// Points that are subtracted for each grain on the node.
 const GRAIN_PENALTY: i64 = 4;
 
@@ -384,7 +399,7 @@ fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bo
     if wanted.purpose == PlacementPurpose::Copy
         && node.role == NodeRole::Data
         && lacks_kind(view, candidate).is_none()
-        && lacks_network(wanted.spec, &node.facts).is_none()
+        && lacks_network(view.cluster, wanted.spec, node).is_none()
     {
         add(CAN_RUN_POINTS, &|| "could run it".to_owned());
     }
@@ -398,6 +413,9 @@ fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bo
     let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };
     for device in optional.filter(|it| devices.find(wanted.grain, it).is_ok()) {
         add(PREFER_POINTS, &|| format!("has device {}", device.source));
+    }
+    if view.home.is_some_and(|home| !are_apart(home, node)) {
+        add(HOUSE_POINTS, &|| "is in its house".to_owned());
     }
     if is_in_new_domain(view, node) {
         add(SPREAD_POINTS, &|| "is in another failure domain".to_owned());

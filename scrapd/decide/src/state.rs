@@ -7,3 +7,4 @@ pub mod cluster;
 pub mod refusal;
 pub mod routes;
 pub mod rules;
+pub mod tunnels;

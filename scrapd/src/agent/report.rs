@@ -75,6 +75,7 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         routes: owned_grain
             .and_then(|grain| grain.spec.proxy.as_ref())
             .map_or_else(BTreeMap::new, |_| state.routes.clone()),
+        tunnel: state.tunnels.get(&id).cloned().flatten(),
         sync: state.gates.report(id).or_else(|| sync_copy_report(me, cluster, id)),
     }
 }

@@ -6,3 +6,4 @@ pub(super) mod notifiers;
 pub(super) mod policies;
 pub(super) mod routes;
 pub(super) mod secrets;
+pub(super) mod tunnels;

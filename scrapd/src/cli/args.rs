@@ -102,7 +102,8 @@ pub struct MachineOptions {
     /// Name of this node: a-z, 0-9 and `-` [default: the name in the invitation, or the host name]
     #[arg(long, value_name = "NAME")]
     pub name: Option<Name>,
-    /// Network interface for other nodes, clients and grains [default: the one of the default route]
+    /// Network interface for other nodes, clients and grains [default: the one of the default route]. With a VPN,
+    /// grains still use the default
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
     /// Run grains as containers, and store them below this ZFS dataset, such as tank/scrap. Without it, the grains of a

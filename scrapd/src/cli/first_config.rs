@@ -169,6 +169,16 @@ pub(super) fn interface(chosen: Option<&str>) -> anyhow::Result<String> {
     }
 }
 
+/// Returns the interface for grains. A VPN has no MAC address, so it can carry only the traffic of the node.
+pub(super) fn uplink(interface: &str) -> String {
+    let length = fs::read_to_string(format!("/sys/class/net/{interface}/addr_len"));
+    let is_vpn = length.is_ok_and(|it| it.trim() == "0");
+    is_vpn
+        .then(|| machine::main_interface().ok().flatten())
+        .flatten()
+        .unwrap_or_else(|| interface.to_owned())
+}
+
 impl Settings {
     fn text(&self) -> String {
         let Self { name, role, interface, dataset, containers } = self;
@@ -200,7 +210,7 @@ peer = {peer}
         }
         if *containers && interface != "lo" {
             text += "\n# The interface to the network in which grains get addresses.\n[network]\n";
-            text += &format!("uplink = {}\n", quote(interface));
+            text += &format!("uplink = {}\n", quote(&uplink(interface)));
         }
         text
     }

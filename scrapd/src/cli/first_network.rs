@@ -22,7 +22,7 @@ pub(super) async fn choose(args: &Init, is_new: bool) -> anyhow::Result<Option<R
     };
     let uplink = match is_new {
         true if args.machine.has_storage() => {
-            Some(first_config::interface(args.machine.interface.as_deref())?)
+            Some(first_config::uplink(&first_config::interface(args.machine.interface.as_deref())?))
         }
         true => None,
         false => Config::load(&args.config.config)?.network.uplink,

@@ -26,7 +26,8 @@ use crate::trust::KeySource;
 /// Asks for the settings of the first node, if a person is there.
 pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
     let Some(mut dialog) = Dialog::open(&args.steps, &args.machine)? else { return Ok(()) };
-    let interface = first_config::interface(args.machine.interface.as_deref())?;
+    let interface =
+        first_config::uplink(&first_config::interface(args.machine.interface.as_deref())?);
     dialog.ask_name(&mut args.machine, None)?;
     if !args.machine.has_storage() {
         dialog.ask_storage(&Storage::find(true).await, &mut args.machine)?;

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use scrap_decide::state::routes::{self, local_clients};
+use scrap_decide::state::tunnels::active_tunnel;
 use scrap_host::app::{self, Plan};
 use scrap_host::net::{GATEWAY4, LocalNetwork};
 use scrap_host::os::clock;
@@ -25,6 +26,7 @@ use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::storage::file_tree::FileTree;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::{Cidr, HostName, PROXY_SERVICE};
+use scrap_schema::tunnel::TunnelState;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +81,12 @@ fn write_routes(local: &LocalNode, grain: GrainId, paused: &BTreeSet<HostName>) 
     clients.push(std::net::IpAddr::V4(GATEWAY4).into());
     let document = local.consensus.read(|cluster| {
         let (_, spec) = routes::proxy(cluster).filter(|(proxy, _)| proxy.id == grain)?;
-        Some(traefik::document(cluster, &clients, traefik::Certificates::Own(spec, paused)))
+        Some(traefik::document(
+            cluster,
+            &clients,
+            local.host.offer.api,
+            traefik::Certificates::Own(spec, paused),
+        ))
     });
     let Some(document) = document else { return Ok(()) };
     match replace_file(&folder(local, grain).join("scrap.yml"), &format!("{document:#}\n")) {
@@ -95,11 +102,18 @@ pub(crate) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken)
     let (mut checks, mut probes) = (Checks::default(), JoinSet::new());
     while !shutdown.is_cancelled() {
         changes.mark_unchanged();
-        let (owned, targets) = local.consensus.read(|cluster| {
+        let (owned, has_tunnel, targets) = local.consensus.read(|cluster| {
             let owned = routes::proxy(cluster).filter(|(proxy, _)| proxy.owner == Some(local.me));
-            (owned.map(|it| it.0.id), owned.and_then(|it| Targets::of(cluster, it)))
+            let has_tunnel = owned.is_some_and(|it| active_tunnel(cluster, it.0).is_some());
+            (owned.map(|it| it.0.id), has_tunnel, owned.and_then(|it| Targets::of(cluster, it)))
         });
         let now = clock::now();
+        let tunnel = local.agent.with(|state| Some(state.tunnels.get(&owned?)?.as_ref()?.state));
+        checks.awaits_vps = has_tunnel
+            && !matches!(
+                tunnel,
+                Some(TunnelState::Connected | TunnelState::Open | TunnelState::NotForwarded)
+            );
         checks.follow(targets, now);
         for request in checks.take_due(now) {
             probes.spawn(async move { (probe::send(&request).await, request) });

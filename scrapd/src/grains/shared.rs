@@ -1,4 +1,4 @@
-//! Gives grains their volumes, directories and devices, and reports the devices and directories of this node.
+//! Gives grains their volumes, directories and devices, and reports what this node offers to grains.
 //!
 //! **Invariant:** a running grain has a device at most two seconds after it is plugged in, also without a leader.
 //!
@@ -254,12 +254,18 @@ async fn update_grains(
 }
 
 async fn report(local: &LocalNode, offer: NodeOffer) {
-    let is_new = local.consensus.read(|cluster| {
-        let node = cluster.nodes.get(&local.me).filter(|it| it.liveness.is_online());
-        node.is_some_and(|it| it.offer != offer) && cluster.all_run(Feature::Devices.since())
+    let changed = local.consensus.read(|cluster| {
+        let node = cluster.nodes.get(&local.me).filter(|it| it.liveness.is_online())?;
+        let offer = match cluster.all_run(Feature::Tunnels.since()) {
+            true => NodeOffer { lan: offer.lan.or(&node.offer.lan), ..offer },
+            false => offer.without_network(),
+        };
+        let is_new = node.offer != offer && cluster.all_run(Feature::Devices.since());
+        is_new.then_some(Command::OfferChanged { node: local.me, offer })
     });
-    let command = Command::OfferChanged { node: local.me, offer };
-    if is_new && let Err(error) = local.commit(command).await {
+    if let Some(command) = changed
+        && let Err(error) = local.commit(command).await
+    {
         tracing::debug!(%error, "cannot report the devices; retrying");
     }
 }

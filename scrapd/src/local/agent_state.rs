@@ -83,6 +83,8 @@ pub struct AgentState {
     pub(crate) names: BTreeMap<GrainId, Vec<String>>,
     /// While the proxy runs here: the last check of each name.
     pub(crate) routes: BTreeMap<HostName, RouteCheck>,
+    /// The tunnels of its grains. `None` while a grain does not run.
+    pub(crate) tunnels: BTreeMap<GrainId, Option<scrap_schema::tunnel::TunnelReport>>,
     /// For each grain, until when measurements have found no writes after a snapshot.
     pub(crate) clean_since: BTreeMap<GrainId, CleanSince>,
     /// Until when the copies on this node are complete, as confirmed by their owners.

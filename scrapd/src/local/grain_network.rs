@@ -15,8 +15,8 @@ use scrap_decide::node::{gated_grains, release_limit};
 use scrap_decide::state::cluster::Grain;
 use scrap_decide::state::rules::reserved_addresses;
 use scrap_host::net::{
-    AllowRule, AnyNet, Attachment, ClusterAddresses, FirewallPeers, FirewallProtocol, Interface,
-    LinkOptions, NetError, NetSeverity, Prefix, SecondAddresses,
+    AllowRule, AnyNet, Attachment, ClusterAddresses, Exceptions, FirewallPeers, FirewallProtocol,
+    Interface, LinkOptions, NetError, NetSeverity, Prefix, SecondAddresses,
 };
 use scrap_host::os::clock;
 use scrap_schema::id::GrainId;
@@ -171,7 +171,7 @@ fn required_attachments(
         here.extend(grain.and_then(|grain| Some((grain.id, grain_interface(cluster, grain)?))));
         here
     });
-    reaches.into_iter().map(|(grain, reach)| (grain, attachment(grain, reach))).collect()
+    reaches.into_iter().map(|(grain, reach)| (grain, attachment(local, grain, reach))).collect()
 }
 
 /// Checks that no other machine in the network uses the addresses of a grain. This takes some time, because an address
@@ -226,7 +226,7 @@ pub(crate) async fn before_start(
         Some((grain_interface(cluster, grain)?, grain.is_new()))
     });
     let Some((grain_interface, is_new)) = found else { return Ok(None) };
-    let attachment = attachment(grain, grain_interface);
+    let attachment = attachment(local, grain, grain_interface);
     if is_new && !is_known_free(local, grain, &attachment) {
         is_free(local, &attachment).await?;
     }
@@ -292,10 +292,10 @@ fn cluster_addresses(local: &LocalNode) -> ClusterAddresses {
 fn grain_attachment(local: &LocalNode, grain: GrainId) -> Option<Attachment> {
     let interface =
         local.consensus.read(|cluster| grain_interface(cluster, cluster.grains.get(&grain)?))?;
-    Some(attachment(grain, interface))
+    Some(attachment(local, grain, interface))
 }
 
-fn attachment(grain: GrainId, reach: GrainInterface) -> Attachment {
+fn attachment(local: &LocalNode, grain: GrainId, reach: GrainInterface) -> Attachment {
     let ingress =
         reach.ingress.iter().filter_map(|it| Some(allow_rules(it.protocol, it.range(), it.from?)));
     let egress = reach.egress.iter().map(|rule| allow_rules(rule.protocol, rule.range(), rule.to));
@@ -312,6 +312,10 @@ fn attachment(grain: GrainId, reach: GrainInterface) -> Attachment {
         ingress: ingress.flatten().collect(),
         egress: egress.flatten().collect(),
         links: reach.links.map(|(keeps_mac, discovery)| LinkOptions { keeps_mac, discovery }),
+        exceptions: Exceptions {
+            tunnelled: reach.tunnelled.iter().map(|it| (it.first, it.last)).collect(),
+            node_api: local.host.offer.api.filter(|_| reach.serves_dashboard),
+        },
     }
 }
 

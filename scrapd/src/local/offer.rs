@@ -1,8 +1,10 @@
-//! The devices and directories that this node can attach to grains.
+//! The devices, the directories and the network that this node can attach to grains.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use scrap_host::net::{GATEWAY4, read_lan, tunnel};
 use scrap_host::os::devices::{DeviceTree, is_available};
 use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::id::Name;
@@ -18,6 +20,9 @@ pub struct Offer {
     /// Whether the grains have a `/dev` of their own. Other programs can open every device of the node anyway.
     is_isolated: bool,
     lacks_idmap: Option<String>,
+    uplink: Option<String>,
+    /// Where the proxy on this node reaches its API.
+    pub(crate) api: Option<SocketAddr>,
 }
 
 impl Offer {
@@ -25,7 +30,13 @@ impl Offer {
     #[must_use]
     pub fn new(config: &Config, datasets: &AnyDatasets) -> Self {
         let runtime = Some(config.host.runtime).filter(|_| config.role == NodeRole::Data);
+        let mut api = config.listen.api;
+        if api.ip().is_unspecified() {
+            api = (GATEWAY4, api.port()).into();
+        }
         Self {
+            uplink: config.network.uplink.clone().filter(|_| runtime.is_some()),
+            api: Some(api),
             directories: config.directories.clone(),
             named: config.devices.clone(),
             is_isolated: matches!(runtime, Some(RuntimeBackend::Lxc | RuntimeBackend::Jail)),
@@ -45,7 +56,13 @@ impl Offer {
             true => devices = tree.scan(&self.named),
             false => tree.add_named(&mut devices, &self.named),
         }
-        NodeOffer { devices, directories, lacks_idmap: self.lacks_idmap.clone() }
+        NodeOffer {
+            devices,
+            directories,
+            lacks_idmap: self.lacks_idmap.clone(),
+            lan: self.uplink.as_deref().map(read_lan).unwrap_or_default(),
+            lacks_tunnel: self.uplink.as_ref().and_then(|_| tunnel::lacks_tunnel()),
+        }
     }
 
     /// Returns the path of a directory if it is available. Blocks while its file server does not answer.

@@ -250,6 +250,16 @@ impl PeerClient {
         self.query(node, "a secrets request", &format!("/peer/secrets/{grain}/{applied}")).await
     }
 
+    /// Requests the keys for the tunnel of a grain that this node owns.
+    pub(super) async fn tunnel_keys(
+        &self,
+        node: NodeId,
+        grain: GrainId,
+    ) -> PeerResult<super::messages::TunnelKeys> {
+        let applied = self.consensus.read(|cluster| cluster.index);
+        self.query(node, "a secrets request", &format!("/peer/tunnels/{grain}/{applied}")).await
+    }
+
     /// Requests the secrets of a backup target on which this node works.
     ///
     /// # Errors

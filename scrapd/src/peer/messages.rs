@@ -167,3 +167,12 @@ pub struct DatasetDescription {
     /// Whether it is in the trash, or is the copy of a restore test.
     pub is_removed: bool,
 }
+
+/// The keys with which a grain connects its tunnel, in Base64. Must never be logged.
+#[derive(Serialize, Deserialize)]
+pub struct TunnelKeys {
+    /// The private key of the grain.
+    pub private: String,
+    /// The public key of the VPS.
+    pub vps: String,
+}

@@ -72,6 +72,11 @@ impl RecoveryKey {
         ))
     }
 
+    /// Derives a key for one subject from the half that never leaves the nodes with the CA key.
+    pub(super) fn derive_key(&self, purpose: &str, subject: &str) -> [u8; 32] {
+        blake3::derive_key(purpose, format!("{} {subject}", self.secrets).as_bytes())
+    }
+
     /// Encrypts the key for the replicated state.
     ///
     /// # Errors

@@ -91,7 +91,7 @@ fn least_role(method: &str, path: &str) -> usize {
         {
             ADMIN
         }
-        "GET" if path == "/v1/invitation" => ADMIN,
+        "GET" if path == "/v1/invitation" || last == "tunnel" => ADMIN,
         _ if path.starts_with("/v1/recover") => ADMIN,
         _ if ["/v1/backups/discard", "/v1/backups/keep"].contains(&path) => ADMIN,
         _ if path == "/v1/targets/{name}/verify" => 4,

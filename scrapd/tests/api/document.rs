@@ -13,7 +13,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("POST", "/v1/cluster/disarm"), ("POST", "/v1/cluster/arm"), ("POST", "/v1/cluster/timing"),
     ("GET", "/v1/catalogue"), ("POST", "/v1/catalogue/project"),
     ("GET", "/v1/cluster/git"), ("PUT", "/v1/cluster/git"), ("DELETE", "/v1/cluster/git"),
-    ("GET", "/v1/routes"), ("GET", "/v1/integrations/traefik"),
+    ("GET", "/v1/routes"), ("GET", "/v1/integrations/traefik"), ("GET", "/v1/grains/{name}/tunnel"),
     ("GET", "/v1/grains"), ("POST", "/v1/grains"),
     ("GET", "/v1/grains/{name}"), ("PUT", "/v1/grains/{name}"), ("PATCH", "/v1/grains/{name}"), ("DELETE", "/v1/grains/{name}"),
     ("POST", "/v1/grains/{name}/undelete"), ("POST", "/v1/grains/{name}/rename"),

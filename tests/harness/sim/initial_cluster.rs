@@ -171,6 +171,7 @@ impl GrainSetting {
             second_network: self.second_network.clone(),
             ingress: Vec::new(),
             proxy: None,
+            tunnel: None,
             egress: Egress::default_rules(),
             // The simulated machines run this check and report its result at once.
             health: Some(Health {

@@ -432,6 +432,7 @@ impl SimMachine {
             start_fails: false,
             egress_drops: None,
             routes: Default::default(),
+            tunnel: None,
             sync,
             migration,
         }

@@ -1,7 +1,8 @@
 //! Validates the names of a grain and the settings of the proxy. Only texts that pass here reach the proxy.
 
 use crate::spec::{
-    Acme, GrainSpec, Ingress, PROXY_SERVICE, Protocol, ProxySpec, RETRY_AFTER, Scheme,
+    Acme, DASHBOARD_PORT, GrainSpec, Ingress, PROXY_SERVICE, Protocol, ProxySpec, RETRY_AFTER,
+    Scheme,
 };
 use crate::strict::{Faults, Validate};
 use crate::unit::Span;
@@ -49,9 +50,14 @@ impl GrainSpec {
             let hint = "give each port its own name";
             faults.add_with_hint("/host", "this name is listed twice", hint);
         }
-        if self.proxy.is_some() {
-            let detail = "the proxy cannot have names of its own";
-            faults.add_with_hint("/host", detail, "move the service to another grain");
+        let is_dashboard =
+            rule.port == Some(DASHBOARD_PORT) && rule.scheme == Scheme::Https && rule.tls;
+        if self.proxy.is_some() && !is_dashboard {
+            let detail = "the proxy can have names only for the dashboard";
+            let hint = format!(
+                "move the service to another grain; for the dashboard, write `port: {DASHBOARD_PORT}` and `scheme: https`"
+            );
+            faults.add_with_hint("/host", detail, hint);
         }
         if !is_served && rule.port.is_some() {
             let hint = "name the left side of an entry in `ports` of a service, or add one";

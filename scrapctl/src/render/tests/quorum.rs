@@ -196,6 +196,7 @@ fn quorum_report_shows_different_versions() {
             copies and backups of the children of an adopted dataset
             `protected` and `password` of targets, and the test of append-only servers
             `pool` of volumes
+            tunnels, a name for the dashboard, and placement by the subnets of nodes
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -19,7 +19,7 @@ use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::needs::Needs as _;
 use scrap_schema::time::Timestamp;
 
-use crate::placement::{Unfit, mismatch, template_for};
+use crate::placement::{Unfit, mismatch};
 use crate::state::cluster::Cluster;
 use crate::state::refusal::{IS_OUTDATED, Refusal};
 use crate::state::rules::{find_backup, node_of_target};
@@ -96,9 +96,8 @@ pub fn require_platform(cluster: &Cluster, command: &Command) -> Result<(), Refu
     };
     // `apply` rejects the other roles.
     let node = cluster.nodes.get(node).filter(|node| node.role == NodeRole::Data && spec.running);
-    let template = template_for(cluster, grain, spec);
     let Some((node, unfit)) =
-        node.and_then(|node| Some((node, mismatch(grain, spec, template, node)?)))
+        node.and_then(|node| Some((node, mismatch(cluster, grain, spec, node)?)))
     else {
         return Ok(());
     };
@@ -120,7 +119,7 @@ pub(crate) fn require_platform_at_target(cluster: &Cluster, backup: Guid) -> Res
     let (target, spec) = (entry.target, &entry.series.record.definition.spec);
     let node = cluster.targets.get(target).and_then(|it| node_of_target(cluster, it));
     let Some(node) = node.and_then(|node| cluster.nodes.get(&node)) else { return Ok(()) };
-    let unfit = mismatch(None, spec, template_for(cluster, None, spec), node);
+    let unfit = mismatch(cluster, None, spec, node);
     let Some(unfit) = unfit.filter(|it| {
         matches!(it, Unfit::System { .. } | Unfit::Arch { .. } | Unfit::AppArch { .. })
     }) else {

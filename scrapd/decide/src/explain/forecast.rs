@@ -21,10 +21,11 @@ use crate::explain::quorum_report::Quorum;
 use crate::facts::freshness::{behind_after, lacks_at_most};
 use crate::facts::observed::Observed;
 use crate::leader::plan::{Blocked, BlockedReason, Subject};
-use crate::placement::{can_run, platform_hint};
+use crate::placement::{Anchors, can_run, platform_hint};
 use crate::state::cluster::{Cluster, Grain, Node};
 use crate::state::rules::{data_left_behind, failover_delay_note, offer_hint};
 
+mod reach;
 mod replay;
 mod text;
 
@@ -169,6 +170,7 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
             &lost,
             hit.iter().map(|(it, _)| *it).chain(volumes).map(|it| it.id).collect(),
         );
+        let anchors = Anchors::of(&replayed.cluster);
         for (forecast, (grain, owner)) in grains.iter_mut().zip(&hit) {
             match replayed.assigned.get(&grain.id) {
                 Some(to) if is_left_silent(cluster, grain, &lost, to.id) => {
@@ -178,6 +180,7 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
                 Some(assignment) => {
                     forecast.add_start(cluster, grain, owner, assignment);
                     forecast.add_volumes(cluster, grain, owner, &replayed);
+                    forecast.add_reach(input, &replayed.cluster, &anchors, grain);
                 }
                 None => forecast.add_wait(&replayed, grain),
             }

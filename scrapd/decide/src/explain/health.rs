@@ -34,6 +34,7 @@ mod sizes;
 mod space;
 mod sync;
 mod text;
+mod tunnels;
 mod zones;
 
 pub use apply_notes::apply_notes;
@@ -51,6 +52,7 @@ pub use quorum::{QuorumStatus, notices, quorum_status};
 pub use routes::route_views;
 pub use shared::{device_views, node_device_views, unchanged_volumes, unrestored_children};
 pub use sync::{sync_refusal, sync_view};
+pub use tunnels::tunnel_view;
 
 #[cfg(test)]
 mod tests;

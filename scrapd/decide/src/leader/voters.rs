@@ -13,7 +13,6 @@ use scrap_schema::unit::Span;
 
 use crate::facts::observed::Observed;
 use crate::mutant::{self, Mutant};
-use crate::placement::zones::zone_of;
 pub use crate::state::cluster::wanted_voters as wanted;
 use crate::state::cluster::{Cluster, Node};
 
@@ -93,8 +92,8 @@ fn spread_over_zones<'a>(
 ) -> Vec<&'a Node> {
     loop {
         let in_zone = |node: &Node| {
-            let count = |zone| voters.iter().filter(|it| zone_of(it) == Some(zone)).count();
-            zone_of(node).map_or(0, count)
+            let count = |zone| voters.iter().filter(|it| it.zone() == Some(zone)).count();
+            node.zone().map_or(0, count)
         };
         let movable = voters.iter().copied().filter(|node| node.id != leader);
         let from = movable.max_by_key(|node| in_zone(node));

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use scrap_schema::id::{GrainId, Name, NodeId};
-use scrap_schema::spec::{Discovery, Egress, GrainNetwork, Ingress};
+use scrap_schema::spec::{Discovery, Egress, GrainNetwork, Ingress, Ports};
 use scrap_schema::time::BootTime;
 
 use crate::facts::host::{ActionLock, HostFacts};
@@ -37,6 +37,10 @@ pub struct GrainInterface {
     /// For the first and the second network: whether it sees the MAC address of the grain, and the protocols for
     /// discovery.
     pub links: [(bool, BTreeSet<Discovery>); 2],
+    /// The TCP ports in the internet to which it may connect only through its tunnel.
+    pub tunnelled: Vec<Ports>,
+    /// Whether it may connect to the API of its node, to serve the dashboard.
+    pub serves_dashboard: bool,
 }
 
 /// Returns the grains that have an interface on this node now.
@@ -89,5 +93,13 @@ pub fn grain_interface(cluster: &Cluster, grain: &Grain) -> Option<GrainInterfac
         ingress: if has_closed_ports(grain) { Vec::new() } else { ingress },
         egress,
         links: links.map(Option::unwrap_or_default),
+        tunnelled: grain
+            .spec
+            .tunnel
+            .iter()
+            .flat_map(|it| &it.outbound)
+            .map(|it| it.range)
+            .collect(),
+        serves_dashboard: grain.spec.dashboard().is_some(),
     })
 }

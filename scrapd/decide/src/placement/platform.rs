@@ -16,7 +16,7 @@ const LINUX: &str = "linux";
 #[must_use]
 pub fn stores_only(cluster: &Cluster, grain: &Grain, node: NodeId) -> Option<Unfit> {
     let Some(node) = cluster.nodes.get(&node) else { return Some(Unfit::NotOnline) };
-    mismatch(Some(grain), &grain.spec, template_for(cluster, Some(grain), &grain.spec), node)
+    mismatch(cluster, Some(grain), &grain.spec, node)
 }
 
 /// Returns whether a node has the role, the platform and the networks to run a grain.
@@ -49,14 +49,16 @@ pub(crate) fn template_for<'a>(
 
 /// Returns the first lasting reason why a node cannot run grains with this spec.
 pub(crate) fn mismatch(
+    cluster: &Cluster,
     grain: Option<&Grain>,
     spec: &GrainSpec,
-    template: Option<&TemplateState>,
     node: &Node,
 ) -> Option<Unfit> {
     match node.role {
-        NodeRole::Data => lacks_platform(grain, spec, template, &node.facts)
-            .or_else(|| lacks_network(spec, &node.facts)),
+        NodeRole::Data => {
+            lacks_platform(grain, spec, template_for(cluster, grain, spec), &node.facts)
+                .or_else(|| lacks_network(cluster, spec, node))
+        }
         NodeRole::Storage | NodeRole::Witness => Some(Unfit::Role),
     }
 }
@@ -114,7 +116,11 @@ pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
     let runtime =
         format!("a data node with `runtime = \"{}\"`", kind.unwrap_or(RuntimeKind::Process));
     let arch = arch.map(|arch| format!(" on {arch}")).unwrap_or_default();
-    let networks = if grain.spec.network.is_some() { " that has its networks" } else { "" };
+    let networks = match (&grain.spec.network, &grain.spec.tunnel) {
+        (None, _) => "",
+        (Some(_), None) => " that has its networks",
+        (Some(_), Some(_)) => " that has its networks and WireGuard",
+    };
     format!("{runtime}{arch}{networks}")
 }
 

@@ -7,7 +7,7 @@ use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::spec::{GrainSpec, Labels, has_all, selector};
 use scrap_schema::unit::Bytes;
 
-use super::{NodeLoad, PlacementPurpose, PlacementRequest, Ranking, loads};
+use super::{Anchors, NodeLoad, PlacementPurpose, PlacementRequest, Ranking, loads};
 use crate::facts::observed::{NodeReport, Observed};
 use crate::state::cluster::{Cluster, Grain, Node};
 
@@ -62,6 +62,7 @@ pub(crate) struct Loads<'a> {
     selective_grains: Vec<GrainId>,
     /// The nodes on which this round has placed grains.
     pub(super) placed: BTreeMap<GrainId, NodeId>,
+    pub(crate) anchors: Anchors,
 }
 
 impl<'a> Loads<'a> {
@@ -82,6 +83,7 @@ impl<'a> Loads<'a> {
             candidates: cluster.nodes.values().map(candidate).collect(),
             selective_grains: selective.map(|grain| grain.id).collect(),
             placed: BTreeMap::new(),
+            anchors: Anchors::of(cluster),
         }
     }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use scrap_schema::id::Name;
 use scrap_schema::node::{POOL_FULL_PERCENT, PoolState};
+use scrap_schema::spec::Cidr;
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 /// Why a node cannot take a grain. The variants are in the order of the checks.
@@ -35,7 +36,11 @@ pub enum Unfit {
     NoSecondNetwork { name: Name },
     /// The node can use the first network of the grain only as a second one.
     OnlySecondNetwork { name: Name },
-    /// The node lacks a device, a directory, or the ability to map the owners in a volume.
+    /// The uplink of the node is in another subnet than the network of the grain.
+    OtherSubnet { has: Cidr, name: Name },
+    /// The node is in another house than the grain that this one has to follow.
+    OtherHouse { anchor: Name, zone: String },
+    /// The node lacks a device, a directory, WireGuard, or the ability to map the owners in a volume.
     Offer { why: String },
     /// The node lacks a required label.
     Label { key: String, wanted: String },
@@ -58,6 +63,14 @@ pub enum Unfit {
     Member { title: String, why: Box<Unfit> },
 }
 
+impl Unfit {
+    /// Returns whether a failover still uses the node if it has the newest data. The grain migrates afterwards.
+    pub(crate) fn allows_failover(&self) -> bool {
+        matches!(self, Self::Draining | Self::OnBattery | Self::OtherHouse { .. })
+            || matches!(self, Self::Member { why, .. } if matches!(**why, Self::OtherHouse { .. }))
+    }
+}
+
 impl fmt::Display for Unfit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -77,6 +90,12 @@ impl fmt::Display for Unfit {
             Self::NoSecondNetwork { name } => write!(f, "has no interface for network {name}"),
             Self::OnlySecondNetwork { name } => {
                 write!(f, "can use network {name} only as `secondNetwork`")
+            }
+            Self::OtherSubnet { has, name } => {
+                write!(f, "is in the subnet {has}, which does not contain network {name}")
+            }
+            Self::OtherHouse { anchor, zone } => {
+                write!(f, "is in another house than grain {anchor} (zone {zone})")
             }
             Self::Label { key, wanted } => write!(f, "lacks label {key}={wanted}"),
             Self::Apart { other } => write!(f, "has {other}"),

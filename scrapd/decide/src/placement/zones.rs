@@ -8,20 +8,14 @@
 use std::collections::BTreeSet;
 
 use scrap_schema::id::NodeId;
-use scrap_schema::node::ZONE_LABEL;
 
 use crate::placement::can_run;
-use crate::state::cluster::{Cluster, Grain, Node};
+use crate::state::cluster::{Cluster, Grain};
 use crate::state::rules::backup_nodes;
 
 mod rates;
 
 pub use rates::{RateScope, stream_rates};
-
-/// Returns the zone of a node, for the voters and for the limits of streams.
-pub(crate) fn zone_of(node: &Node) -> Option<&str> {
-    node.labels.get(ZONE_LABEL).map(String::as_str)
-}
 
 /// The zones of one grain. They are the values of the label that `replicate.spread` of its policy names.
 #[derive(Clone, Copy)]

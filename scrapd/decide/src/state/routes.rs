@@ -1,8 +1,8 @@
 //! Derives from the names of grains what the proxy serves, which connections this needs, and which names each grain
 //! can resolve.
 //!
-//! **Invariant:** a name opens only its own port, and only to the proxy. A grain is a client from the internet for the
-//! proxy, unless its own `egress` names the address of the proxy.
+//! **Invariant:** a name opens only its own port, and only to the proxy. That of the dashboard opens the API port of the
+//! proxy's node. A grain is a client from the internet for the proxy, unless its own `egress` names the proxy's address.
 //!
 //! **Never:** contain the syntax of a proxy.
 
@@ -31,6 +31,12 @@ pub struct Route<'a> {
 }
 
 impl Route<'_> {
+    /// Returns whether the name leads to the dashboard on the node of the proxy, instead of a port of its grain.
+    #[must_use]
+    pub fn is_dashboard(&self) -> bool {
+        self.grain.spec.proxy.is_some()
+    }
+
     /// Returns the address to which a proxy connects: the first one of a family that it has, too.
     #[must_use]
     pub fn address(&self, proxy: Option<&Grain>) -> Option<IpAddr> {
@@ -175,6 +181,16 @@ fn reachable_addresses(client: &Grain, server: &Grain) -> impl Iterator<Item = I
             })
         })
     })
+}
+
+/// Returns whether a grain needs connections to another one: the proxy to a name, or by a rule with a single address.
+/// Rules for whole networks state no such need.
+pub(crate) fn is_client_of(client: &Grain, server: &Grain) -> bool {
+    let names = |peers: Peers, grain| addresses(grain).any(|address| peers == only(address));
+    let is_named = client.spec.egress.iter().any(|rule| names(rule.to, server))
+        || server.spec.ingress.iter().filter_map(|rule| rule.from).any(|from| names(from, client));
+    client.spec.proxy.is_some() && routes_of(server).next().is_some()
+        || is_named && reachable_addresses(client, server).next().is_some()
 }
 
 /// Returns the names that a grain can use with their addresses, as lines of `/etc/hosts`.

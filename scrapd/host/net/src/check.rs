@@ -181,6 +181,7 @@ mod tests {
             ingress: vec![],
             egress: vec![],
             links: Default::default(),
+            exceptions: Default::default(),
         }
     }
 

@@ -107,6 +107,15 @@ pub enum NetError {
         /// The problem, and how to fix it.
         why: String,
     },
+    /// A step for a tunnel has failed.
+    #[error("cannot {work}")]
+    Tunnel {
+        /// The step.
+        work: String,
+        /// Error of the operating system.
+        #[source]
+        source: std::io::Error,
+    },
     /// A setting of the kernel cannot be read or written.
     #[error("cannot set {} to `{value}`", path.display())]
     Kernel {
@@ -169,6 +178,7 @@ impl NetError {
             | Self::Kernel { .. }
             | Self::Memory { .. }
             | Self::Wire { .. }
+            | Self::Tunnel { .. }
             | Self::Interfaces(_)
             | Self::Attached { .. } => true,
         }

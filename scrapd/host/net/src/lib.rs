@@ -34,7 +34,7 @@
 //! grains, the module reports it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use scrap_schema::id::{GrainId, Name};
@@ -50,6 +50,7 @@ mod frames;
 mod hold;
 mod interfaces;
 mod jail;
+mod lan;
 #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
 mod link_rules;
 #[cfg_attr(not(target_os = "linux"), allow(dead_code))]
@@ -64,6 +65,7 @@ mod program;
 pub mod routing;
 pub mod rules;
 mod second_networks;
+pub mod tunnel;
 
 #[cfg(target_os = "freebsd")]
 mod freebsd;
@@ -78,6 +80,7 @@ pub use freebsd::{Bpf, FreeBsd, PlatformNet};
 #[cfg(target_os = "linux")]
 pub use host::{HostNet, HostNet as PlatformNet};
 pub use jail::{jail_connect_commands, jail_disconnect_commands};
+pub use lan::read_lan;
 pub use local_network::LocalNetwork;
 pub use lxc::lxc_keys;
 pub use packet_queue::{PacketQueue, QueuedPacket};
@@ -112,6 +115,17 @@ pub struct Attachment {
     pub egress: Vec<AllowRule>,
     /// The options for the first and for the second network.
     pub links: [LinkOptions; 2],
+    /// Connections that `egress` does not decide.
+    pub exceptions: Exceptions,
+}
+
+/// Connections of a grain that are blocked or allowed whatever its `egress` is. Only Linux supports them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Exceptions {
+    /// Blocked TCP ports in the internet. The grain reaches them through its [`tunnel`], or not at all.
+    pub tunnelled: Vec<(u16, u16)>,
+    /// The only address and TCP port of its node that it can reach.
+    pub node_api: Option<SocketAddr>,
 }
 
 /// What passes between a grain and one network below the routing. Only Linux supports it.
@@ -316,6 +330,7 @@ mod tests {
             ingress: vec![],
             egress: vec![],
             links: Default::default(),
+            exceptions: Default::default(),
         };
         let interface = interface(&attachment);
         assert_eq!(interface.host.len(), 15);

@@ -133,6 +133,7 @@ mod tests {
             ingress: Vec::new(),
             egress: vec![AllowRule { protocol: FirewallProtocol::Udp, ports, peers }],
             links: Default::default(),
+            exceptions: Default::default(),
         };
         let network = HostNetwork {
             uplink: "eth0".to_owned(),

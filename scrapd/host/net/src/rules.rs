@@ -59,7 +59,12 @@ pub fn transaction(
     }
     push_line(&mut text, 0, format_args!("table inet {table} {{"));
     push_inet_sets(&mut text, network, attachments);
-    text.push_str(INET_CHAINS);
+    text.push_str(
+        &INET_CHAINS.replace(
+            "$node_api",
+            &attachments.values().filter_map(node_api_rule).collect::<String>(),
+        ),
+    );
     for attachment in attachments.values() {
         push_grain_chains(&mut text, attachment);
     }
@@ -93,6 +98,12 @@ fn replace_names(text: &str, network: &HostNetwork) -> String {
         .replace("$gateway6", &GATEWAY6.to_string())
         .replace("$solicited_gateway6", &solicited_node_address(GATEWAY6).to_string())
         .replace("$mark", &format!("{MARK:#x}"))
+}
+
+fn node_api_rule(grain: &Attachment) -> Option<String> {
+    let (name, api) = (interface(grain).host, grain.exceptions.node_api?);
+    let (family, address, port) = (if api.is_ipv4() { "ip" } else { "ip6" }, api.ip(), api.port());
+    Some(format!("\n\t\tiifname \"{name}\" {family} daddr {address} tcp dport {port} goto pass"))
 }
 
 /// Returns the rules that let only the grains of a second network reach it.
@@ -152,7 +163,7 @@ const INET_CHAINS: &str = r"
 		ct state related meta l4proto { 1, 58 } iifname . ct original ip saddr @address4 goto pass
 		ct state related meta l4proto { 1, 58 } iifname . ct original ip daddr @address4 goto pass
 		ct state related meta l4proto { 1, 58 } iifname . ct original ip6 saddr @address6 goto pass
-		ct state related meta l4proto { 1, 58 } iifname . ct original ip6 daddr @address6 goto pass
+		ct state related meta l4proto { 1, 58 } iifname . ct original ip6 daddr @address6 goto pass$node_api
 		fib daddr type { local, broadcast, anycast, multicast } goto refuse
 		ip daddr @never4 goto refuse
 		ip6 daddr @never6 goto refuse$second_lans
@@ -346,7 +357,14 @@ fn push_grain_chains(text: &mut String, grain: &Attachment) {
         // Limit new connections, so that a faulty grain cannot fill the connection tracking table.
         let limit = "ct state new limit rate over 200/second burst 400 packets goto refuse";
         let matches = grain.egress.iter().flat_map(|opening| match_expressions(opening, "daddr"));
-        let rules = [limit.to_owned()].into_iter().chain(matches.map(|it| it + "goto leave"));
+        let (protocol, peers) = (FirewallProtocol::Tcp, FirewallPeers::Internet);
+        let blocked = grain.exceptions.tunnelled.iter().flat_map(|ports| {
+            match_expressions(&AllowRule { protocol, ports: Some(*ports), peers }, "daddr")
+        });
+        let rules = [limit.to_owned()]
+            .into_iter()
+            .chain(blocked.map(|it| it + "goto refuse"))
+            .chain(matches.map(|it| it + "goto leave"));
         push_chain(text, &format!("leave_{name}"), rules);
     }
     if !grain.ingress.is_empty() {

@@ -192,6 +192,18 @@ impl Cgroup<'_> {
         fs::write(&file, size.0.to_string()).and(fs::write(&file, limit))
     }
 
+    /// Creates the cgroup, and moves a process into it. Leaves out `cpuset` of version 1, where a new cgroup has no CPUs.
+    pub fn adopt(&self, pid: i32) -> io::Result<()> {
+        for hierarchy in
+            hierarchies()?.iter().filter(|it| it.unified || !it.controllers.contains("cpuset"))
+        {
+            let folder = hierarchy.base.join(self.path);
+            fs::create_dir_all(&folder)?;
+            fs::write(folder.join("cgroup.procs"), pid.to_string())?;
+        }
+        Ok(())
+    }
+
     /// Returns the pids of all processes in the cgroup and below it.
     pub fn pids(&self) -> io::Result<BTreeSet<i32>> {
         let mut pids = BTreeSet::new();

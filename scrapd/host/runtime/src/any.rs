@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use scrap_host_net::tunnel::TunnelSite;
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::pass_on;
 use scrap_host_os::processes::Usage;
@@ -74,6 +75,15 @@ impl AnyRuntime {
         match (self, grain) {
             #[cfg(target_os = "linux")]
             (Self::Lxc(runtime), grain) => runtime.0.scratch_usage(grain),
+            (Self::Process(_) | Self::Jail(_) | Self::Mem(_), _) => None,
+        }
+    }
+
+    /// Returns the container of a grain, if it runs in one.
+    pub async fn tunnel_site(&self, grain: GrainId) -> Option<TunnelSite> {
+        match (self, grain) {
+            #[cfg(target_os = "linux")]
+            (Self::Lxc(runtime), grain) => runtime.0.tunnel_site(grain).await,
             (Self::Process(_) | Self::Jail(_) | Self::Mem(_), _) => None,
         }
     }

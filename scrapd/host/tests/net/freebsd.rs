@@ -141,6 +141,7 @@ impl Node {
             ingress: rules.clone(),
             egress: rules,
             links: Default::default(),
+            exceptions: Default::default(),
         };
         self.grains.insert(grain.grain, grain.clone());
         self.net.apply_for(grain.grain, &self.grains).await.unwrap();

@@ -287,6 +287,7 @@ pub(crate) fn attachment(last: u8, ingress: Vec<AllowRule>, egress: Vec<AllowRul
         ingress,
         egress,
         links: Default::default(),
+        exceptions: Default::default(),
     }
 }
 

@@ -16,7 +16,7 @@ use scrap_schema::unit::Span;
 
 use super::run;
 use crate::agent::probes::run_command;
-use crate::grains::{apps, shared};
+use crate::grains::{apps, shared, tunnels};
 use crate::local::LocalNode;
 use crate::local::agent_state::update::{ActionResult, Update};
 use crate::local::grain_network::before_start;
@@ -51,6 +51,7 @@ pub(super) async fn resume(local: &Arc<LocalNode>, grain: GrainId, grace: Span) 
         run::deliver_secrets(local, &desired).await?;
         apps::stage_again(local, &desired, &shared::attach(local, &desired).await?.devices).await?;
         before_start(local, grain).await?;
+        tunnels::before_resume(local, grain).await?;
         local.host.runtime.thaw(grain).await?;
         let limit = desired.spec.health.as_ref().map_or(grace, |it| it.grace).max(grace);
         request(local, grain, "resume", limit).await?;

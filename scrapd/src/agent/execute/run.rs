@@ -129,6 +129,7 @@ pub(super) async fn start(
     host.runtime.start(order).await?;
     record_start(local, &desired);
     after_start(local, grain).await?;
+    local.agent.grain_started.notify_waiters();
     // A program also starts if its limits cannot be set. The agent sets them again, and reports the error.
     let limits = limits.filter(|_| users.is_some());
     Ok(vec![Update::Started(grain, epoch, deadline.is_some()), Update::Limits(grain, limits)])

@@ -20,6 +20,7 @@ fn renewal_contains_only_changed_reports() {
             start_fails: false,
             egress_drops: None,
             routes: Default::default(),
+            tunnel: None,
             sync: None,
             migration,
         }
@@ -73,6 +74,7 @@ fn stream_progress_does_not_count_as_report_change() {
             start_fails: false,
             egress_drops: None,
             routes: Default::default(),
+            tunnel: None,
             sync: None,
             migration,
         }

@@ -12,7 +12,8 @@ use crate::api::request::error::{ApiError, ApiResult};
 /// Checks the specs in a command.
 ///
 /// # Errors
-/// If one adds a device, a directory or a dataset and the client is no admin, or a volume that the client may not see.
+/// If one adds a device, a directory, a dataset or a name of the dashboard and the client is no admin, or a volume that
+/// the client may not see.
 pub(crate) fn check_grants(
     cluster: &Cluster,
     principal: &Principal,
@@ -65,11 +66,15 @@ fn check(
         |source: &_| has.is_some_and(|it| it.devices.iter().any(|it| it.source == *source));
     let device = wanted.devices.iter().find(|it| !has_device(&it.source));
     let adopted = wanted.adopt.as_ref().filter(|_| has.is_none());
+    let had = |rule| has.is_some_and(|it| it.proxy.is_some() && it.ingress.contains(rule));
+    let is_new_dashboard =
+        wanted.proxy.is_some() && wanted.ingress.iter().any(|it| it.host.is_some() && !had(it));
     let granted = (device.map(|it| format!("device {}", it.source)))
         .or_else(|| {
             new.filter_map(|it| it.directory.as_ref()).next().map(|it| format!("directory {it}"))
         })
-        .or_else(|| adopted.map(|it| format!("dataset {}", it.dataset)));
+        .or_else(|| adopted.map(|it| format!("dataset {}", it.dataset)))
+        .or_else(|| is_new_dashboard.then(|| "a name for the dashboard".to_owned()));
     match granted.filter(|_| principal.authorize(Role::Admin).is_err()) {
         None => Ok(()),
         Some(what) => {

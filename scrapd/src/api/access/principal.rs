@@ -192,6 +192,10 @@ impl Principal {
         if spec.proxy.as_ref() != has.and_then(|it| it.proxy.as_ref()) {
             return refuse("set `proxy`", "do it");
         }
+        // Its ports are public whatever the router forwards.
+        if spec.tunnel.as_ref() != has.and_then(|it| it.tunnel.as_ref()) {
+            return refuse("set `tunnel`", "do it");
+        }
         let serves_dhcp =
             |spec: &GrainSpec| spec.networks().any(|it| it.discovery.contains(&Discovery::Dhcp));
         if serves_dhcp(spec) && !has.is_some_and(serves_dhcp) {

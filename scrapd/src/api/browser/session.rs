@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::Response;
 use ring::rand::{SystemRandom, generate};
+use scrap_decide::state::routes;
 use scrap_host::os::clock;
 use scrap_schema::access::Role;
 use scrap_schema::api::{LinkBody, LinkView, SessionBody, SessionUser, SessionView, is_login};
@@ -146,12 +147,18 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
         .hint("they expire after 10 minutes"));
     }
     let (own, name) = (&api.daemon.addresses.api, api.daemon.dashboard_name.as_deref());
-    let address = match (name, own.rsplit_once(':')) {
-        (Some(name), Some((_, port))) => format!("{name}:{port}"),
-        _ => own.clone(),
+    let at_proxy = api.read(|cluster| {
+        let (proxy, _) = routes::proxy(cluster).filter(|(it, _)| it.started.is_some())?;
+        proxy.spec.dashboard()?.host.clone()
+    });
+    let address = match (&at_proxy, name, own.rsplit_once(':')) {
+        (Some(host), ..) => host.to_string(),
+        (None, Some(name), Some((_, port))) => format!("{name}:{port}"),
+        (None, ..) => own.clone(),
     };
     let (url, valid_until) =
         (format!("https://{address}{ROOT}#code={code}"), clock::wall() + LINK_LIFETIME);
-    let view = LinkView { code, url, valid_until, has_certificate: name.is_some() };
+    let view =
+        LinkView { code, url, valid_until, has_certificate: at_proxy.is_some() || name.is_some() };
     Ok(tokens::no_store((StatusCode::CREATED, Json(view))))
 }

@@ -48,5 +48,5 @@ pub(crate) async fn traefik(api: Api, head: Head) -> ApiResult {
         None => local_addresses(&api.daemon.local_node()),
     };
     let certificates = traefik::Certificates::Other(resolver.as_ref());
-    Ok(api.json(api.read(|cluster| traefik::document(cluster, &clients, certificates))))
+    Ok(api.json(api.read(|cluster| traefik::document(cluster, &clients, None, certificates))))
 }

@@ -2,7 +2,7 @@
 
 use scrap_decide::explain::health::{
     ViewInput, conditions, device_views, grain_backups, grain_state, limits_error, route_views,
-    sync_view,
+    sync_view, tunnel_view,
 };
 use scrap_decide::placement::stores_only;
 use scrap_decide::state::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
@@ -101,6 +101,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
         }),
         egress_drops: input.owner_report(grain).and_then(|report| report.egress_drops.clone()),
         routes: route_views(input, grain),
+        tunnel: tunnel_view(input, grain),
         used_by: users(input, grain),
         children: grain.children.clone(),
         group: input

@@ -114,6 +114,10 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
             format!("  target {name} becomes read-only; its backups stay readable")
         }),
     );
+    let tunnels = cluster.grains.values().filter(|it| it.spec.tunnel.is_some());
+    lines.extend(tunnels.map(|it| {
+        format!("  the VPS of {0} needs a new file: scrapctl network tunnel {0}", it.name)
+    }));
     lines.extend([String::new(), "a thief who can read the disks of a voter knows:".to_owned()]);
     let mut known =
         vec!["the data of each grain that the stolen node has run or copied".to_owned()];

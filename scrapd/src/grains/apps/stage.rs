@@ -129,6 +129,7 @@ fn container_hash(grain: &Grain) -> String {
         pool: _,
         ingress: _,
         egress: _,
+        tunnel: _,
         health: _,
         policy: _,
         placement: _,

@@ -66,6 +66,8 @@ pub(super) struct Checks {
     names: BTreeMap<HostName, Watched>,
     /// For each missing certificate, by its first name: when its first order began.
     orders: BTreeMap<HostName, BootTime>,
+    /// Whether the VPS of the proxy does not respond. Orders by HTTP-01 would fail, so they begin when it does.
+    pub(super) awaits_vps: bool,
 }
 
 #[derive(Debug, Default)]
@@ -107,7 +109,8 @@ impl Checks {
                 watched.last.iter_mut().for_each(|last| last.failing_since = None);
             }
         }
-        let missing: BTreeSet<HostName> = self.missing().map(|it| it.1.clone()).collect();
+        let possible = self.missing().filter(|(host, _)| !self.has_to_wait(host));
+        let missing: BTreeSet<HostName> = possible.map(|it| it.1.clone()).collect();
         self.orders.retain(|name, _| missing.contains(name));
         for name in missing {
             self.orders.entry(name).or_insert(now.boot);
@@ -125,6 +128,12 @@ impl Checks {
         })
     }
 
+    fn has_to_wait(&self, host: &HostName) -> bool {
+        let has_dns = |spec: &ProxySpec| spec.acme.as_ref().is_some_and(|it| it.dns.is_some());
+        let is_by_dns = |it: &Targets| has_dns(&it.spec) && it.spec.has_domain_of(host);
+        self.awaits_vps && !self.targets.as_ref().is_some_and(is_by_dns)
+    }
+
     /// Returns for each missing certificate whether an attempt is open, and the time until the next one.
     fn attempts(&self, now: Now) -> impl Iterator<Item = (&HostName, (bool, Span))> {
         self.missing().filter_map(move |(host, name)| {
@@ -135,7 +144,9 @@ impl Checks {
 
     /// Returns the names whose certificate must not be ordered now.
     pub(super) fn paused_orders(&self, now: Now) -> BTreeSet<HostName> {
-        self.attempts(now).filter(|(_, (is_open, _))| !is_open).map(|it| it.0.clone()).collect()
+        let waiting = self.missing().map(|it| it.0).filter(|host| self.has_to_wait(host));
+        let paused = self.attempts(now).filter(|(_, (is_open, _))| !is_open).map(|it| it.0);
+        paused.chain(waiting).cloned().collect()
     }
 
     /// Returns the requests that are due, and marks them as running.
@@ -155,7 +166,7 @@ impl Checks {
     /// Returns the time until a check is due, or until an attempt may have begun or ended.
     pub(super) fn time_until_due(&self, now: Now) -> Option<Duration> {
         let waiting = self.names.values().filter(|it| !it.is_running && it.due > now.boot);
-        let orders = (!self.orders.is_empty()).then_some(FIRST_PAUSE);
+        let orders = self.missing().next().map(|_| FIRST_PAUSE);
         let next = waiting.map(|it| it.due.since(now.boot)).chain(orders).min()?;
         Some(Duration::from_millis(next.ms()))
     }

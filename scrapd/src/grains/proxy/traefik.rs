@@ -136,17 +136,19 @@ fn resolver_options(acme: &Acme, stores: &[CertificateStore]) -> Vec<String> {
     options
 }
 
-/// Returns the dynamic configuration. `clients` are the addresses that count as local.
+/// Returns the dynamic configuration. `clients` are the addresses that count as local. Without `api`, the dashboard
+/// has no route.
 pub(crate) fn document(
     cluster: &Cluster,
     clients: &[Cidr],
+    api: Option<SocketAddr>,
     certificates: Certificates<'_>,
 ) -> Value {
     let is_own = matches!(certificates, Certificates::Own(..));
     let proxy = routes::proxy(cluster).filter(|_| is_own).map(|(proxy, _)| proxy);
-    let mut builder = Builder { cluster, proxy, certificates, document: Map::new() };
+    let mut builder = Builder { cluster, proxy, api, certificates, document: Map::new() };
     builder.add_shared(clients);
-    for route in routes::routes(cluster) {
+    for route in routes::routes(cluster).filter(|it| api.is_some() || !it.is_dashboard()) {
         match route.rule.scheme {
             Scheme::Http | Scheme::Https | Scheme::H2c => builder.add_http(route),
             Scheme::Tcp | Scheme::Passthrough => builder.add_tcp(route),
@@ -166,6 +168,7 @@ pub(crate) fn document(
 struct Builder<'a> {
     cluster: &'a Cluster,
     proxy: Option<&'a Grain>,
+    api: Option<SocketAddr>,
     certificates: Certificates<'a>,
     document: Map<String, Value>,
 }
@@ -218,7 +221,10 @@ impl Builder<'_> {
     }
 
     fn address(&self, route: Route<'_>) -> Option<SocketAddr> {
-        Some(SocketAddr::new(route.address(self.proxy)?, route.port))
+        match route.is_dashboard() {
+            true => self.api,
+            false => Some(SocketAddr::new(route.address(self.proxy)?, route.port)),
+        }
     }
 
     fn url(&self, route: Route<'_>) -> Option<String> {

@@ -26,6 +26,8 @@ pub struct Handle {
     pub(crate) reports_updated: Arc<Notify>,
     /// Wakes the task that stores the restarts of grains.
     pub(crate) restarted: Arc<Notify>,
+    /// Wakes the tasks that connect tunnels.
+    pub(crate) grain_started: Arc<Notify>,
     /// Wakes the task that opens the gates of grains.
     pub(crate) gates_changed: Arc<Notify>,
     /// Wakes the task that reports outages when a shutdown stops a grain.

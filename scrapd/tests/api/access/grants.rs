@@ -1,4 +1,4 @@
-//! Tests that only an admin gives a grain a part of a node.
+//! Tests who may give a grain a part of a node, or make it public.
 
 use axum::body::Body;
 use axum::http::Request;
@@ -11,17 +11,20 @@ fn manifest(kind: &str, name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "scrap/v1", "kind": kind, "metadata": {"name": name}, "spec": spec})
 }
 
+async fn send_as(lab: &Lab, token: &str, method: &str, path: &str, body: &Value) -> (u16, String) {
+    let request = Request::builder().method(method).uri(path).extension(Caller::Anonymous);
+    let request = request
+        .header("authorization", format!("Bearer {token}"))
+        .header("content-type", "application/json");
+    send_request(&lab.nodes[0], request.body(Body::from(body.to_string())).unwrap()).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn operator_keeps_but_cannot_add_devices_directories_and_datasets() {
+async fn operator_keeps_but_cannot_add_parts_of_a_node() {
     let lab = Lab::one().await;
     let operator = token(&lab, "ops", "operator", json!({})).await;
-    let send = async |method: &str, path: &str, body: &Value| {
-        let request = Request::builder().method(method).uri(path).extension(Caller::Anonymous);
-        let request = request
-            .header("authorization", format!("Bearer {operator}"))
-            .header("content-type", "application/json");
-        send_request(&lab.nodes[0], request.body(Body::from(body.to_string())).unwrap()).await
-    };
+    let send =
+        async |method, path, body: &Value| send_as(&lab, &operator, method, path, body).await;
     lab.grain("web").await;
     let device = json!({"command": ["a"], "devices": [{"source": "/dev/fuse"}]});
     let directory = json!({"command": ["a"], "volumes": [{"directory": "nas"}]});
@@ -36,6 +39,12 @@ async fn operator_keeps_but_cannot_add_devices_directories_and_datasets() {
             ("PUT", "/v1/grains/web?force=true", web),
         ]);
     }
+    let dashboard = json!({
+        "network": {"name": "lan"}, "proxy": {"domains": ["home.test"]},
+        "app": {"services": {"traefik": {"image": "traefik", "network": {"mode": "grain"}}}},
+        "ingress": [{"port": 7272, "scheme": "https", "host": "scrap.home.test"}],
+    });
+    requests.push(("POST", "/v1/grains", manifest("Grain", "proxy", &dashboard)));
     for (method, path, body) in requests {
         let (status, text) = send(method, path, &body).await;
         assert!(status == 403 && text.contains("only an admin can grant"), "{path} {body}: {text}");
@@ -44,4 +53,16 @@ async fn operator_keeps_but_cannot_add_devices_directories_and_datasets() {
     lab.post("/v1/apply", &granted.to_string()).await.ok(200);
     granted["spec"]["command"] = json!(["b"]);
     assert_eq!(send("PUT", "/v1/grains/web?force=true", &granted).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limited_token_cannot_add_a_tunnel() {
+    let lab = Lab::one().await;
+    let limited = token(&lab, "ana", "operator", json!({"owner": "ana"})).await;
+    let tunnel = json!({"endpoint": "vps.test", "ports": [25]});
+    let spec = json!({"template": "debian", "network": {"name": "lan"}, "tunnel": tunnel});
+    let mut grain = manifest("Grain", "mail", &spec);
+    grain["metadata"]["labels"] = json!({"owner": "ana"});
+    let (status, text) = send_as(&lab, &limited, "POST", "/v1/grains", &grain).await;
+    assert!(status == 403 && text.contains("may not set `tunnel`"), "{text}");
 }

@@ -40,6 +40,7 @@ pub fn apply_notes(
                 policies.insert(&definition.spec.policy);
                 notes.extend(unknown_preferred_node(before, definition));
                 notes.extend(unused_pool(input, before, definition));
+                notes.extend(super::tunnels::apply_notes(before, items, definition));
                 notes.extend(super::shared::apply_notes(before, items, definition));
                 notes.extend(match action == ApplyAction::Created {
                     true => removed_data(before, &definition.name, exist),

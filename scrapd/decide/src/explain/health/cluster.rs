@@ -164,7 +164,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     let at_risk = |text| about_cluster(FindingCode::QuorumAtRisk, text);
     reasons.extend(quorum_warning(input).map(at_risk));
     reasons.extend(unprotected_grains(input, grains));
-    reasons.extend(super::zones::reasons(input));
+    reasons.extend(super::zones::reasons(input).into_iter().chain(super::tunnels::reasons(input)));
     reasons.extend(super::routes::reasons(input).into_iter().chain(super::git::reasons(input)));
     reasons
 }

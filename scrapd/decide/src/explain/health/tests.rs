@@ -31,6 +31,7 @@ mod restarts;
 mod routes;
 mod sizes;
 mod space;
+mod tunnels;
 mod world;
 mod zones;
 

@@ -8,7 +8,7 @@ use scrap_schema::id::NodeId;
 use super::copies::{storing_nodes, wanted};
 use super::input::ViewInput;
 use super::text::{count, names, subjects};
-use crate::placement::zones::{Spread, zone_of};
+use crate::placement::zones::Spread;
 use crate::placement::{PlacementPurpose, PlacementRequest, place};
 use crate::state::cluster::{Grain, Node};
 
@@ -91,7 +91,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let (cluster, voters) = (input.cluster, &input.raft.voters);
     let voting = cluster.members().filter(|node| voters.contains(&node.id));
     let finding = |(zone, nodes): (&str, Vec<&Node>)| {
-        let is_elsewhere = |node: &Node| zone_of(node).is_some_and(|other| other != zone);
+        let is_elsewhere = |node: &Node| node.zone().is_some_and(|other| other != zone);
         let has_majority = voters.len() >= 3 && nodes.len() > voters.len() / 2;
         (has_majority && cluster.present_nodes().any(is_elsewhere)).then(|| {
             let remedy = match missing_voters(input) {
@@ -116,7 +116,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
 
 fn by_zone<'a>(nodes: impl Iterator<Item = &'a Node>) -> BTreeMap<&'a str, Vec<&'a Node>> {
     let mut zones: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
-    for (zone, node) in nodes.filter_map(|node| Some((zone_of(node)?, node))) {
+    for (zone, node) in nodes.filter_map(|node| Some((node.zone()?, node))) {
         zones.entry(zone).or_default().push(node);
     }
     zones

@@ -111,15 +111,13 @@ fn freshest_copy(
     let score = |node: NodeId| {
         ranking.fit.iter().find(|candidate| candidate.node == node).map(|candidate| candidate.score)
     };
-    // A node that is being drained or runs on its battery takes the grain if it has the newest data.
-    let drains = |node: NodeId| {
-        let is_leaving = |reason: &Unfit| matches!(reason, Unfit::Draining | Unfit::OnBattery);
-        ranking.unfit.get(&node).is_some_and(|reasons| reasons.iter().all(is_leaving))
+    let is_interim = |node: NodeId| {
+        ranking.unfit.get(&node).is_some_and(|reasons| reasons.iter().all(Unfit::allows_failover))
     };
     let usable = copies.iter().filter(|copy| to.is_none_or(|to| to == copy.node));
     let is_relay = |node: NodeId| to == Some(node) && takes_stopped_grain(view, grain, node, loads);
     let usable = usable
-        .filter(|copy| score(copy.node).is_some() || drains(copy.node) || is_relay(copy.node));
+        .filter(|copy| score(copy.node).is_some() || is_interim(copy.node) || is_relay(copy.node));
     // The freshest copy first; among equals the one on the better node.
     let worst = mutant::is(Mutant::OldestCopy);
     let best = usable.min_by_key(|copy| {

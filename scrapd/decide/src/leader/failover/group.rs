@@ -101,9 +101,8 @@ fn best_node<'a>(
 ) -> Result<Promotions<'a>, Obstacle<'a>> {
     let members: Vec<&Grain> = lost.iter().map(|(it, _)| *it).collect();
     let mut ranking = loads.rank_group(view.cluster, grain, &members);
-    let is_leaving = |why: &Unfit| matches!(why, Unfit::Draining | Unfit::OnBattery);
-    let leaving = ranking.unfit.iter().filter(|(_, why)| why.iter().all(is_leaving));
-    let nodes = ranking.fit.iter().map(|it| it.node).chain(leaving.map(|(node, _)| *node));
+    let interim = ranking.unfit.iter().filter(|(_, why)| why.iter().all(Unfit::allows_failover));
+    let nodes = ranking.fit.iter().map(|it| it.node).chain(interim.map(|(node, _)| *node));
     let to = requested_node(view, grain);
     let (mut complete, mut obstacles) = (Vec::new(), Vec::new());
     for node in nodes.filter(|node| to.is_none_or(|to| to == *node)) {

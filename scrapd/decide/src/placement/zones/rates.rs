@@ -4,7 +4,6 @@ use scrap_schema::id::NodeId;
 use scrap_schema::node::NodeRole;
 use scrap_schema::unit::Bytes;
 
-use super::zone_of;
 use crate::state::cluster::{Cluster, Node};
 
 /// The streams of a node that share a limit.
@@ -21,7 +20,7 @@ pub enum RateScope {
 #[must_use]
 pub fn stream_rates(cluster: &Cluster, me: NodeId, peer: NodeId) -> Vec<(RateScope, Bytes)> {
     let of_node = |id| Some((RateScope::Node(id), cluster.nodes.get(&id)?.spec.streams?.max_rate?));
-    let [here, there] = [me, peer].map(|node| cluster.nodes.get(&node).and_then(zone_of));
+    let [here, there] = [me, peer].map(|node| cluster.nodes.get(&node).and_then(Node::zone));
     let crossed = here.into_iter().chain(there).filter(|_| here != there);
     let zones = crossed
         .filter_map(|zone| Some((RateScope::Zone(zone.to_owned()), zone_share(cluster, zone)?)));
@@ -31,7 +30,7 @@ pub fn stream_rates(cluster: &Cluster, me: NodeId, peer: NodeId) -> Vec<(RateSco
 /// Returns the part of a zone's limit that each node may use. Every stream has one end on each side of the border, and
 /// both ends apply the limit. So the sum is within the limit if it is divided among the side with fewer nodes.
 fn zone_share(cluster: &Cluster, zone: &str) -> Option<Bytes> {
-    let is_inside = |node: &&Node| zone_of(node) == Some(zone);
+    let is_inside = |node: &&Node| node.zone() == Some(zone);
     let members = cluster.present_nodes().filter(is_inside);
     let limit = members.filter_map(|node| node.spec.streams?.max_zone_rate).min()?;
     let storing = || cluster.present_nodes().filter(|node| node.role != NodeRole::Witness);

@@ -2,7 +2,7 @@
 
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, Name, NodeId, OperationId};
-use scrap_schema::node::{Addresses, Battery, NodeFacts, NodeOffer, NodeRole};
+use scrap_schema::node::{Addresses, Battery, NodeFacts, NodeOffer, NodeRole, ZONE_LABEL};
 use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,11 @@ fn is_empty(offer: &NodeOffer) -> bool {
 }
 
 impl Node {
+    /// Returns its zone, for the voters, for houses and for the limits of streams.
+    pub(crate) fn zone(&self) -> Option<&str> {
+        self.labels.get(ZONE_LABEL).map(String::as_str)
+    }
+
     /// Returns the name with which the node has joined.
     #[must_use]
     pub fn joined_name(&self) -> &Name {

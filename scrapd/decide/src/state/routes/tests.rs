@@ -119,3 +119,43 @@ fn kept_mac_address_follows_from_the_address() {
     world.apply_ok(command);
     assert_eq!(world.grain_state(GrainId(9)).mac, Some([2, 0x5c, 10, 0, 0, 9]));
 }
+
+#[test]
+fn port_of_a_vps_belongs_to_one_grain_outside_the_trash() {
+    let tunnel =
+        |endpoint: &str, port: Value| json!({"tunnel": {"endpoint": endpoint, "ports": [port]}});
+    let mut world = world(&[tunnel("vps.org", json!("20-30"))]);
+    for (endpoint, port) in
+        [("vps.org", json!(25)), ("vps.org:1", json!(25)), ("vps.org:1", json!("51820/udp"))]
+    {
+        let refused = world.apply_refused(create(3, tunnel(endpoint, port))).to_string();
+        assert!(refused.starts_with("the tunnel of grain g2 uses port"), "{refused}");
+    }
+    world.apply_ok(create(3, tunnel("vps.org", json!("25/udp"))));
+    world.apply_ok(create(4, tunnel("other.org", json!(25))));
+    world.apply_ok(Command::TrashGrain {
+        grain: GrainId(2),
+        if_index: None,
+        keep_until: Timestamp(i64::MAX),
+    });
+    world.apply_ok(create(5, tunnel("vps.org", json!(25))));
+    world.apply_ok(Command::UndeleteGrain { grain: GrainId(2) });
+    assert_eq!(world.grain_state(GrainId(2)).spec.tunnel, None);
+}
+
+#[test]
+fn tunnel_has_no_open_ports_on_trial_and_does_not_exist_in_a_rehearsal() {
+    use crate::state::tunnels::{active_tunnel, open_ports};
+    let mut world = world(&[json!({"tunnel": {"endpoint": "vps.org", "ports": [25]}})]);
+    let mut grain = world.grain_state(GrainId(2)).clone();
+    assert!(active_tunnel(&world.cluster, &grain).is_some() && open_ports(&grain).len() == 1);
+    assert_eq!(crate::state::rules::isolated(grain.spec.clone()).tunnel, None);
+    grain.app.present.on_trial = true;
+    assert_eq!(open_ports(&grain), []);
+    let (cluster, relation) =
+        (scrap_schema::id::ClusterId(2), scrap_schema::backup::Relation::Rehearsal);
+    let origin =
+        scrap_schema::backup::Origin { cluster, at: Timestamp(0), relation, is_complete: true };
+    world.cluster.identity.as_mut().unwrap().origin = Some(origin);
+    assert_eq!(active_tunnel(&world.cluster, &grain), None);
+}

@@ -141,6 +141,7 @@ pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
         second_network: None,
         ingress: Vec::new(),
         proxy: None,
+        tunnel: None,
         volumes: Vec::new(),
         devices: Vec::new(),
         adopt: None,

@@ -29,6 +29,7 @@ pub(crate) fn changes_needing_restart(
         second_network,
         resources,
         proxy,
+        tunnel,
         volumes,
         devices,
         adopt: _,
@@ -58,6 +59,8 @@ pub(crate) fn changes_needing_restart(
         ("/spec/network", old.network != *network),
         ("/spec/secondNetwork", old.second_network != *second_network),
         ("/spec/proxy/acme", acme(&old.proxy) != acme(proxy)),
+        // A tunnel ends only with its container, so that none can remain while the daemon is down.
+        ("/spec/tunnel", old.tunnel.is_some() && tunnel.is_none()),
         ("/spec/resources/cpu", has_fixed_limits && old.resources.cpu != *cpu),
         ("/spec/resources/memory", has_fixed_limits && old.resources.memory != *memory),
         ("/spec/resources/pids", has_fixed_limits && old.pids() != new.pids()),

@@ -4,11 +4,11 @@ use std::net::IpAddr;
 
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::{SockaddrLike as _, SockaddrStorage};
 
 use crate::Prefix;
 use crate::error::NetError;
 use crate::interfaces::Interfaces;
+use crate::lan::ip;
 
 impl Interfaces {
     /// Reads all interfaces.
@@ -37,18 +37,6 @@ impl Interfaces {
             length.and_then(|length| Prefix::new(ip_address, length)).unwrap_or(single_address);
         link.addresses.insert(ip_address, prefix);
     }
-}
-
-fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
-    if let Some(v4) = address.as_sockaddr_in() {
-        return Some(IpAddr::V4(v4.ip()));
-    }
-    if let Some(v6) = address.as_sockaddr_in6() {
-        return Some(IpAddr::V6(v6.ip()));
-    }
-    // The family of a netmask is not always set, but its length is.
-    debug_assert!(address.len() > 0);
-    None
 }
 
 fn prefix_length(mask: IpAddr) -> u8 {

@@ -58,6 +58,7 @@ fn grain(last: u8, ingress: Vec<AllowRule>, egress: Vec<AllowRule>) -> Attachmen
         ingress,
         egress,
         links: Default::default(),
+        exceptions: Default::default(),
     }
 }
 

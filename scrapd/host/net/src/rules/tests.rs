@@ -18,6 +18,7 @@ fn grain(id: u128, ingress: Vec<AllowRule>, egress: Vec<AllowRule>) -> (GrainId,
         ingress,
         egress,
         links: Default::default(),
+        exceptions: Default::default(),
     };
     (GrainId(id), attachment)
 }

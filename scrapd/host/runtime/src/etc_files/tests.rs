@@ -38,6 +38,7 @@ fn start(data: &tempfile::TempDir, hostname: &str, servers: &[&str]) {
         ingress: Vec::new(),
         egress: Vec::new(),
         links: Default::default(),
+        exceptions: Default::default(),
     };
     let name_servers = servers.iter().map(|server| server.parse().unwrap()).collect();
     let system = System {

@@ -8,6 +8,7 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use scrap_host_net::tunnel::TunnelSite;
 use scrap_host_os::processes::Process;
 use scrap_schema::id::GrainId;
 use tokio::net::TcpStream;
@@ -21,6 +22,11 @@ use crate::keepers::io_cause;
 const CONNECT: Duration = Duration::from_secs(5);
 
 impl Containers {
+    pub(crate) async fn tunnel_site(&self, grain: GrainId) -> Option<TunnelSite> {
+        let (_, init) = self.running_init(grain).await.ok()?;
+        Some(TunnelSite { grain, init, cgroup: self.keepers.scope(grain)?.group })
+    }
+
     /// Connects to a TCP port in the container, at the first of these addresses that accepts the connection.
     pub(super) async fn connect_inside(
         &self,

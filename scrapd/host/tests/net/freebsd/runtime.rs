@@ -139,6 +139,7 @@ impl Node {
             ingress: vec![AllowRule { protocol, ports: Some((80, 80)), peers }],
             egress: Vec::new(),
             links: Default::default(),
+            exceptions: Default::default(),
         };
         let grains = BTreeMap::from([(WEB, grain.clone())]);
         self.net.apply_for(WEB, &grains).await.unwrap();

@@ -1,7 +1,8 @@
-//! The metrics about host names. Pure.
+//! The metrics about host names and tunnels. Pure.
 
-use scrap_decide::explain::health::{ViewInput, route_views};
+use scrap_decide::explain::health::{ViewInput, route_views, tunnel_view};
 use scrap_schema::route::{RouteCheck, RouteView};
+use scrap_schema::tunnel::TunnelState;
 
 use super::exposition::{Exposition, sample};
 
@@ -26,4 +27,9 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     let period =
         samples(|it| (it.certificate.as_ref()?.warning_period().ms() / 1000).try_into().ok());
     metrics.gauge("scrap_route_certificate_warning_seconds", help, period);
+    let tunnels = input.cluster.grains.values().filter_map(|grain| {
+        let view = tunnel_view(input, grain).filter(|it| it.state != TunnelState::Off)?;
+        Some(sample([("grain", grain.name.as_str())], i64::from(view.problem.is_none())))
+    });
+    metrics.gauge("scrap_tunnel_up", "0 if the tunnel of a running grain is down", tunnels);
 }

@@ -353,11 +353,11 @@ pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationReques
     start_operation(&api, &request, work, Some(definition)).await
 }
 
-/// Removes from a copied spec what belongs to one grain: its addresses, its host names, and the role of the proxy.
-/// The copy also has no devices, and cannot write to shared files.
+/// Removes from a copied spec what belongs to one grain: its addresses, its host names, its tunnel, and the role of the
+/// proxy. The copy also has no devices, and cannot write to shared files.
 pub(crate) fn clear_addresses(spec: &mut GrainSpec) {
     spec.remove_hosts(|_| true);
-    spec.proxy = None;
+    (spec.proxy, spec.tunnel) = (None, None);
     spec.share_nothing_writable();
     for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
         (network.address, network.address6) = (None, None);

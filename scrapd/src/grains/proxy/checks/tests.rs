@@ -57,6 +57,16 @@ fn failed_order_is_repeated_within_the_limits_of_lets_encrypt() {
 }
 
 #[test]
+fn first_order_waits_for_the_vps() {
+    let mut checks = Checks { awaits_vps: true, ..Checks::default() };
+    assert_eq!(run(&mut checks, 0..1000, false).0, [0; 0]);
+    assert_eq!(checks.paused_orders(at(1000)).len(), 1);
+    checks.awaits_vps = false;
+    checks.follow(targets(1), at(1000));
+    assert!(checks.paused_orders(at(1000)).is_empty());
+}
+
+#[test]
 fn name_that_never_resolves_ends_at_one_order_a_day() {
     let is_open = |minute: &u64| attempt_at(Span::from_secs(minute * 60), RETRY_AFTER).0;
     assert_eq!((3 * 1440..103 * 1440).filter(is_open).count(), 100);

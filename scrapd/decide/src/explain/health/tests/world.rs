@@ -79,6 +79,7 @@ pub(super) fn running() -> GrainReport {
         start_fails: false,
         egress_drops: None,
         routes: Default::default(),
+        tunnel: None,
         sync: None,
         migration: Default::default(),
     }

@@ -81,8 +81,10 @@ fn published_ports(app: &App, layout: &Layout) -> String {
 /// Returns the rules that let only those connections to published ports pass that began after this pause. A request
 /// from before the snapshot could otherwise be answered during the trial, and then be undone.
 pub(super) fn of_pause(number: u32, is_over: bool) -> String {
+    // The tunnel of the grain uses a higher bit of the mark.
+    let number = number & 0xff_ffff;
     let rule = if is_over {
-        format!("ct state new ct mark set {number}")
+        format!("ct state new ct mark set ct mark & 0xff000000 | {number}")
     } else {
         "meta l4proto udp drop".to_owned()
     };
@@ -98,7 +100,7 @@ delete table inet pause
 table inet pause {{
 chain cut {{
 {rule}
-tcp flags & rst == 0 ct mark != {number} reject with tcp reset
+tcp flags & rst == 0 ct mark & 0xffffff != {number} reject with tcp reset
 }}
 {hooks}}}
 "

@@ -1,4 +1,4 @@
-//! Begins the migrations that no user requests: a grain follows its volumes, and its device.
+//! Begins the migrations that no user requests: a grain follows its volumes, its device, and its clients.
 //!
 //! **Invariant:** these are ordinary migrations, so no write is lost.
 //!
@@ -27,7 +27,9 @@ pub(crate) fn begin(
     loads: &mut Loads,
     plan: &mut ClusterPlan,
 ) {
-    let needs_nothing = grain.spec.volumes.is_empty() && grain.spec.devices.is_empty();
+    let is_misplaced = loads.anchors.misplaced(view.cluster, grain).is_some();
+    let needs_nothing =
+        grain.spec.volumes.is_empty() && grain.spec.devices.is_empty() && !is_misplaced;
     if needs_nothing || !grain.should_run() || loads.has_placed(grain) {
         return;
     }
@@ -89,9 +91,12 @@ fn destination(
         let home = loads.home(cluster, group)?;
         return [home, owner.id].into_iter().find(|node| has_all(*node)).or(Some(home));
     }
-    lacks_offer(cluster, grain, owner.id)?;
     let is_settled =
         owner.offer_changed.is_none_or(|at| view.now.wall.since(at) >= REPLUGGED_WITHIN);
+    if is_settled && loads.anchors.misplaced(cluster, grain).is_some() {
+        return target(view, grain, None, loads).ok();
+    }
+    lacks_offer(cluster, grain, owner.id)?;
     // A directory can be missing while its server starts, and an operator has to decide about another version of ZFS.
     let devices = NodeDevices::of(cluster, owner.id).filter(|_| is_settled)?;
     grain.spec.devices.iter().find(|it| !it.optional && devices.find(Some(grain), it).is_err())?;
