@@ -13,6 +13,7 @@ use scrap_schema::spec::Range;
 use super::{ListArgs, WaitArgs};
 use crate::cli::grain::parse_pair;
 use crate::cmd::kinds::Managed;
+use crate::cmd::names;
 use crate::complete;
 
 /// Parses the name of a kind, in all its spellings.
@@ -56,6 +57,12 @@ pub(crate) struct ObjectArgs<K: Managed> {
 pub(crate) enum NetworkCommand {
     /// Create a network from addresses of your local network that your router does not assign
     Create(NetworkCreateArgs),
+    /// Print the file for `wg-quick` on the VPS to which a grain has a tunnel
+    Tunnel {
+        /// The grain; the file also has all others with the same VPS
+        #[arg(add = complete::name(names::GRAIN))]
+        grain: Name,
+    },
     #[command(flatten)]
     Object(ObjectCommand<scrap_schema::kind::Networks>),
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::{Args, Subcommand};
 use scrap_schema::id::Name;
-use scrap_schema::spec::{Cidr, HostName};
+use scrap_schema::spec::{Cidr, Endpoint, HostName};
 use scrap_schema::unit::Span;
 
 use super::WaitArgs;
@@ -57,6 +57,15 @@ pub(crate) struct ProxyCreateArgs {
     /// First pause after a failed order at this server; by default 15m
     #[arg(long, value_name = "TIME", requires = "acme_server")]
     pub(crate) acme_retry_after: Option<Span>,
+    /// Make the proxy public through this VPS, instead of port forwards in the router
+    #[arg(long, value_name = "VPS[:PORT]")]
+    pub(crate) tunnel: Option<Endpoint>,
+    /// Serve the dashboard under this name, to the local network
+    #[arg(long, value_name = "HOST")]
+    pub(crate) dashboard: Option<HostName>,
+    /// Serve the dashboard and the API to the internet, too
+    #[arg(long, requires = "dashboard")]
+    pub(crate) dashboard_public: bool,
     /// Further network that counts as local, such as a VPN; may be repeated
     #[arg(long, value_name = "BLOCK")]
     pub(crate) local: Vec<Cidr>,

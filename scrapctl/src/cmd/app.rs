@@ -75,8 +75,15 @@ pub(super) fn app_of(manifest: &Manifest) -> Option<&App> {
 /// Parses a manifest that this program has put together. `source` names the input of the user in errors.
 pub(super) fn parse_manifest(source: &str, document: &Value) -> Result<Manifest> {
     let parsed = parse(source, &document.to_string()).map_err(|errors| {
-        let fault =
-            |it: FieldError| (source.to_owned(), FieldError { line: None, column: None, ..it });
+        let fault = |mut it: FieldError| {
+            // The user has not written this document, and a value of the wrong type does not name its key.
+            if let Some(key) =
+                it.pointer.strip_prefix("/spec/").filter(|_| it.detail.starts_with("expected "))
+            {
+                it.detail = format!("`{}`: {}", key.replace('/', "."), it.detail);
+            }
+            (source.to_owned(), FieldError { line: None, column: None, ..it })
+        };
         CommandFailure::Manifests { faults: errors.field_errors().into_iter().map(fault).collect() }
     })?;
     parsed.into_iter().next().ok_or_else(|| CommandFailure::usage("the manifest is empty"))

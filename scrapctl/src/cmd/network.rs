@@ -2,8 +2,9 @@
 
 use scrap_schema::kind::Networks;
 use scrap_schema::spec::NetworkSpec;
+use scrap_schema::tunnel::TunnelFile;
 
-use super::{Ctx, kinds};
+use super::{Ctx, kinds, show};
 use crate::cli::{NetworkCommand, NetworkCreateArgs};
 use crate::failure::{CommandFailure, Result};
 
@@ -11,6 +12,10 @@ use crate::failure::{CommandFailure, Result};
 pub(super) async fn run(ctx: &Ctx, command: NetworkCommand) -> Result<()> {
     match command {
         NetworkCommand::Create(args) => create(ctx, args).await,
+        NetworkCommand::Tunnel { grain } => {
+            let file: TunnelFile = ctx.client.get(&["grains", grain.as_str(), "tunnel"]).await?;
+            show::text(ctx, &file, |_| file.text.clone())
+        }
         NetworkCommand::Object(command) => kinds::run(ctx, command).await,
     }
 }

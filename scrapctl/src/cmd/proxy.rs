@@ -10,7 +10,7 @@ use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm};
 use scrap_schema::route::RouteView;
 use scrap_schema::spec::app::escape;
 use scrap_schema::spec::{Acme, DnsChallenge, PROXY_SERVICE, Policy, ProxySpec};
-use scrap_schema::spec::{Ingress, Protocol};
+use scrap_schema::spec::{DASHBOARD_PORT, Ingress, Protocol, Scheme};
 use scrap_schema::unit::Span;
 use serde_json::{Value, json};
 
@@ -52,8 +52,9 @@ pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
         ctx.print.note(&format!("grain {grain} has the address {address}{ports}"));
     }
     for route in read.iter().flat_map(|it| &it.status.routes) {
-        // The last check is from before the start.
-        let route = RouteView { check: None, ..route.clone() };
+        // The last check is from before the service has started.
+        let problem = route.problem.clone().filter(|_| route.check.is_none());
+        let route = RouteView { check: None, problem, ..route.clone() };
         let summary = render::summary(&route, &ctx.clock());
         ctx.print.note(&format!("{summary}; `scrapctl routes` shows whether it answers"));
     }
@@ -140,7 +141,15 @@ fn changed_settings(present: &GrainView, args: &ProxyCreateArgs) -> Result<Vec<S
         all.extend(acme.into_iter().map(|(key, value)| (format!("acme.{key}"), value)));
         all
     };
-    let (before, after) = (keys(json!(present.spec.proxy)), keys(json!(settings(args))));
+    let (mut before, mut after) = (keys(json!(present.spec.proxy)), keys(json!(settings(args))));
+    let tunnel = present.spec.tunnel.as_ref().map(|it| &it.endpoint);
+    for (all, tunnel, dashboard) in [
+        (&mut before, tunnel, present.spec.dashboard()),
+        (&mut after, args.tunnel.as_ref(), dashboard(args).as_ref()),
+    ] {
+        all.extend(tunnel.map(|it| ("tunnel".to_owned(), json!(it))));
+        all.extend(dashboard.map(|it| ("dashboard".to_owned(), json!((&it.host, it.public)))));
+    }
     let mut omitted: Vec<&str> =
         before.keys().filter(|key| !after.contains_key(*key)).map(String::as_str).collect();
     let service = present.spec.app.as_ref().and_then(|app| app.services.get(PROXY_SERVICE));
@@ -225,6 +234,21 @@ fn with_options(mut document: Value, before: Option<&ProxySpec>, args: &ProxyCre
         secrets.retain(|name| !is_obsolete(name));
     }
     spec["proxy"] = json!(settings(args));
+    match &args.tunnel {
+        Some(endpoint) if spec["tunnel"].is_object() => {
+            spec["tunnel"]["endpoint"] = json!(endpoint)
+        }
+        endpoint => {
+            spec["tunnel"] =
+                json!(endpoint.as_ref().map(|it| json!({"endpoint": it, "ports": [80, 443]})))
+        }
+    }
+    let mut rules: Vec<Ingress> =
+        serde_json::from_value(spec["ingress"].take()).unwrap_or_default();
+    let named = rules.iter().position(|it| it.host.is_some()).map(|index| rules.remove(index));
+    // It keeps a login that was added to the manifest.
+    rules.extend(dashboard(args).map(|new| Ingress { auth: named.and_then(|it| it.auth), ..new }));
+    spec["ingress"] = json!(rules);
     let service = &mut spec["app"]["services"][PROXY_SERVICE];
     let options: Vec<String> = args.options.iter().map(|word| escape(word)).collect();
     service["command"] = json!((!options.is_empty()).then_some(options));
@@ -243,6 +267,11 @@ fn with_options(mut document: Value, before: Option<&ProxySpec>, args: &ProxyCre
         network[launch::address_key(*address)] = json!(address);
     }
     document
+}
+
+fn dashboard(args: &ProxyCreateArgs) -> Option<Ingress> {
+    let rule = Ingress::route(DASHBOARD_PORT, args.dashboard.clone()?);
+    Some(Ingress { scheme: Scheme::Https, public: args.dashboard_public, ..rule })
 }
 
 fn settings(args: &ProxyCreateArgs) -> ProxySpec {

@@ -78,6 +78,9 @@ fn network_facts(field: &mut impl FnMut(&str, &str), grain: &GrainView, clock: &
     for route in &status.routes {
         field("host", &super::routes::summary(route, clock));
     }
+    if let Some((tunnel, view)) = spec.tunnel.as_ref().zip(status.tunnel.as_ref()) {
+        field("tunnel", &super::routes::tunnel_summary(tunnel, view));
+    }
     if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
         let last = if drops.destinations.is_empty() { "" } else { ", last to " };
         let destinations = clean(&join_names(&drops.destinations));

@@ -3,11 +3,13 @@
 use std::net::IpAddr;
 
 use scrap_schema::api::GrainView;
+use scrap_schema::id::Name;
 use scrap_schema::route::RouteView;
-use scrap_schema::spec::HostName;
+use scrap_schema::spec::{HostName, Tunnel, TunnelPort};
+use scrap_schema::tunnel::TunnelView;
 
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean};
+use super::text::{LocalClock, Theme, Tone, clean, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -117,28 +119,64 @@ fn resolver_lines(domains: &[HostName], addresses: &[IpAddr]) -> [(&'static str,
     ]
 }
 
+fn router_steps(GrainView { spec, status, .. }: &GrainView) -> Vec<String> {
+    let keeps_mac = spec.network.as_ref().is_some_and(|it| it.keep_mac == Some(true));
+    let mac = status.mac.as_ref().filter(|_| keeps_mac);
+    let steps = [
+        status.address.map(|it| format!("  forward the TCP ports 80 and 443 to {it}")),
+        status.address6.map(|it| format!("  for IPv6, allow them to {it}")),
+        mac.map(|it| format!("  the device has the MAC address {} on every node", clean(it))),
+    ];
+    steps.into_iter().flatten().collect()
+}
+
+fn vps_steps(grain: &Name, tunnel: &Tunnel) -> Vec<String> {
+    let (ssh, port) = (format!("ssh root@{}", tunnel.endpoint.host()), tunnel.endpoint.port());
+    vec![
+        format!(
+            "  allow UDP port {port} and the ports {} in the firewall of its provider, and run:",
+            join_names(&tunnel.ports)
+        ),
+        format!(
+            "    {ssh} apt-get install -y --no-install-recommends wireguard-tools nftables conntrack"
+        ),
+        format!(
+            "    scrapctl network tunnel {grain} | {ssh} 'umask 077; cat >/etc/wireguard/scrap.conf'"
+        ),
+        format!("    {ssh} 'systemctl enable wg-quick@scrap && systemctl restart wg-quick@scrap'"),
+    ]
+}
+
+/// Describes a tunnel in one line.
+pub(crate) fn tunnel_summary(tunnel: &Tunnel, view: &TunnelView) -> String {
+    let list = |word, ports: &[TunnelPort]| {
+        (!ports.is_empty()).then(|| format!("{word} {}", join_names(ports)))
+    };
+    let parts = [
+        Some(format!("{}, {}", tunnel.endpoint, view.state)),
+        list("ports", &tunnel.ports),
+        list("outbound", &tunnel.outbound),
+        view.problem.clone(),
+    ];
+    clean(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "))
+}
+
 /// Returns what the user has to set up outside of the cluster.
 pub(crate) fn instructions(proxy: &GrainView, theme: Theme) -> String {
     let (status, title) = (&proxy.status, |text: &str| theme.paint(Tone::Strong, text));
     let addresses: Vec<IpAddr> =
         status.address.map(IpAddr::V4).into_iter().chain(status.address6.map(IpAddr::V6)).collect();
     let domains = proxy.spec.proxy.as_ref().map_or(&[][..], |it| &it.domains);
-    let mut lines =
-        vec![format!("{} (for public names, and for certificates by HTTP-01)", title("Router"))];
-    lines.extend(status.address.map(|it| format!("  forward the TCP ports 80 and 443 to {it}")));
-    lines.extend(status.address6.map(|it| format!("  for IPv6, allow them to {it}")));
-    if proxy.spec.network.as_ref().is_some_and(|it| it.keep_mac == Some(true)) {
-        lines.extend(
-            status
-                .mac
-                .iter()
-                .map(|it| format!("  the device has the MAC address {} on every node", clean(it))),
-        );
-    }
-    lines.push(format!("{} (for the same)", title("Public DNS")));
-    lines.extend(
-        domains.iter().map(|it| format!("  point *.{it} to the public address of the router")),
+    let (heading, mut lines, public) = match &proxy.spec.tunnel {
+        Some(tunnel) => ("VPS", vps_steps(&proxy.metadata.name, tunnel), "the VPS"),
+        None => ("Router", router_steps(proxy), "the public address of the router"),
+    };
+    lines.insert(
+        0,
+        format!("{} (for public names, and for certificates by HTTP-01)", title(heading)),
     );
+    lines.push(format!("{} (for the same)", title("Public DNS")));
+    lines.extend(domains.iter().map(|it| format!("  point *.{it} to {public}")));
     lines.push(format!("{} (one of these)", title("Local name server")));
     for (place, own) in resolver_lines(domains, &addresses) {
         lines.push(format!("  {place}"));
