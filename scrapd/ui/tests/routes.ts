@@ -82,6 +82,24 @@ scenario('grain_shows_its_names_and_the_proxy_its_command', async () => {
   await leaveReplaced();
 });
 
+scenario('grain_shows_its_tunnel_and_why_it_is_down', async () => {
+  const wiki = await grain('wiki');
+  const spec = { ...wiki.spec, tunnel: { endpoint: 'vps.test', ports: [25, '3478/udp'], outbound: [25] } };
+  const examples = [
+    [{ state: 'open' }, 'Good', /vps.test\s+Open\s+Public ports: 25, 3478.udp\s+Outbound ports: 25/],
+    [{ state: 'silent', problem: HOSTILE }, 'Warning', /No response.*<img/s],
+  ] as const;
+  for (const [tunnel, mark, text] of examples) {
+    await answer('/v1/grains/wiki', { ...wiki, spec, status: { ...wiki.status, tunnel } });
+    await open('grains/wiki');
+    await card('Tunnel').getByRole('img', { name: mark }).waitFor();
+    assert.match(await card('Tunnel').innerText(), text);
+  }
+  await see('scrapctl network tunnel wiki', card('Tunnel'));
+  await checkAccessibility();
+  await leaveReplaced();
+});
+
 scenario('reasons_of_names_lead_to_the_log_of_the_proxy_or_to_the_grain', async () => {
   const links = {
     'certificate-missing': 'mail/logs', 'certificate-expiring': 'mail/logs',

@@ -21,6 +21,7 @@ import { LatestOutput } from './log';
 import { Orphans } from './orphans';
 import { Routes } from './routes';
 import { isOffline, isVolume } from './status';
+import { Tunnel } from './tunnel';
 import { Devices, Mounts } from './volumes';
 
 interface PlaceProps {
@@ -168,6 +169,7 @@ export function Summary({ grain }: { grain: Grain }) {
     <>
       <Answers answers={grainAnswers(grain, useResource(forecast))} />
       {status.routes?.[0] && <Routes from={{ data: status.routes }} />}
+      <Tunnel grain={grain} />
       <Orphans rows={status.orphans ?? []} />
       <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>
       <Mounts grain={grain} /><Devices grain={grain} />
