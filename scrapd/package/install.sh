@@ -146,7 +146,8 @@ install_debian_package() {
   apt_update
   # The packages that the recommended ones recommend would be a hundred more.
   set --
-  for package in $(LC_ALL=C apt-cache depends scrap | sed -n 's/^ *Recommends: //p'); do
+  # The package only suggests wireguard-tools, whose own recommendations can install a kernel on Debian 12.
+  for package in $(LC_ALL=C apt-cache depends scrap | sed -n 's/^ *Recommends: //p') wireguard-tools; do
     if [ "$option" != --minimal ] && ! is_installed "$package" && is_available "$package"; then set -- "$@" "$package"; fi
   done
   case " $* " in *' lxc '*) disable_lxc_bridge ;; esac
