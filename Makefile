@@ -133,7 +133,7 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 test-all: tools ## As root: run all tests, before a release: several hours on two cores
 	@seed=$(SEED); [ "$$seed" != new ] || seed=$$(date +%s); echo "property tests use PROPTEST_RNG_SEED=$$seed"; \
 		PROPTEST_RNG_SEED=$$seed NEXTEST_PROFILE=all $(SUBMAKE) -k test upgrade sim check-freebsd \
-		$${SCRAP_FREEBSD_IMAGE:+platform-freebsd} test-packages test-roles test-protected
+		$${SCRAP_FREEBSD_IMAGE:+platform-freebsd} test-packages test-roles test-protected test-ddns
 
 test-real: ## As root: install the package in virtual machines with OpenZFS, and use and upgrade it as a household does
 	@$(SUBMAKE) packages ARCHES=amd64
@@ -159,10 +159,15 @@ test-roles: build packages ## As root: set up nodes and services in labs with th
 		tests/ansible/roles/nodes --suite $$suite && tests/ansible/roles/nodes --suite $$suite --datasets dir machines site && \
 		tests/ansible/roles/services --suite $$suite || exit 1; \
 	done
+	@tests/ansible/roles/services --tunnel --init systemd
 
 test-samba: build ## As root: run the example for Samba in a lab, through a move, a power cut and a restore
 	@./.ci/tools platform
 	@tests/lab/samba $(BIN_DIR)
+
+test-ddns: build ## As root: run the example for dynamic DNS in a lab whose router gets a new address
+	@./.ci/tools platform
+	@tests/lab/ddns $(BIN_DIR)
 
 test-protected: build ## As root: damage protected backup targets with a node's login, and recover from them
 	@tests/lab/protected-targets $(BIN_DIR)
@@ -262,4 +267,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop check test lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
+.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop check test lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-ddns test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools

@@ -135,13 +135,17 @@ impl Lab {
         let bin = programs()?;
         let mut arguments = vec!["up".to_owned(), "--bin-dir".to_owned()];
         arguments.push(bin.display().to_string());
+        // In two houses, the nodes listen in their VPN.
+        let subnet = if spec.options.iter().any(|it| it == "houses") { "10.98." } else { "10.99." };
         arguments.extend(spec.options);
         lab.run_command(&arguments).await?;
         lab.trace.record_networks();
         // Machines without a daemon have no connection string.
         if let Ok(pass) = lab.connection_string() {
-            lab.api =
-                ClusterApi::with_connection_string(SERVERS.map(ToOwned::to_owned).into(), &pass)?;
+            lab.api = ClusterApi::with_connection_string(
+                SERVERS.map(|it| it.replace("10.99.", subnet)).into(),
+                &pass,
+            )?;
         }
         enter_network(&lab.dir.join("machines/client.inner"))?;
         Ok(lab)

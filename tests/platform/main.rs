@@ -22,6 +22,7 @@ mod full;
 mod git;
 mod groups;
 mod health;
+mod houses;
 mod ingress;
 mod isolation;
 mod kernels;
@@ -36,6 +37,7 @@ mod shared;
 mod stacks;
 mod story;
 mod sync;
+mod tunnel;
 mod zones;
 
 use scrap_tests::platform::web_site::{NETWORK, WebServer, WebSite, policy};

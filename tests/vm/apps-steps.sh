@@ -82,3 +82,6 @@ commit_page() {
 }
 
 serves_page() { prints "^$1$" wget -qO- -t 1 -T 20 http://10.77.0.109/; }
+
+runs_on() { prints "^$name,$1$" scrapctl ls -o csv --columns name,node; }
+move_to() { runs_on "$1" || scrapctl --timeout 25m migrate "$name" --to "$1"; }

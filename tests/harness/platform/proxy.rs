@@ -17,6 +17,8 @@ pub const ADDRESS: &str = "10.99.1.100";
 pub const ADDRESS6: &str = "fd99::1:100";
 /// The address of the router in the internet.
 pub const PUBLIC: &str = "8.8.8.1";
+/// The address of the VPS, in a lab with `--outside`.
+pub const VPS: &str = "8.8.8.9";
 /// The program that the image of the proxy contains.
 pub const TRAEFIK: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/proxy/bin/traefik");
 
@@ -69,6 +71,16 @@ impl ProxyLab {
             "proxy create --domain home.test --ip {ADDRESS} --ip {ADDRESS6} {acme} {options}"
         ))
         .await
+    }
+
+    /// Does the same with a tunnel to this endpoint, sets up the VPS, and points all names to it.
+    ///
+    /// # Errors
+    /// A step fails.
+    pub async fn create_public(&self, endpoint: &str, options: &str) -> anyhow::Result<()> {
+        self.script(&["point", VPS]).await?;
+        self.create(&format!("--tunnel {endpoint} --acme-retry-after 4s {options}")).await?;
+        self.script(&["vps", "proxy"]).await.map(drop)
     }
 
     /// Returns the file with the root of all certificates.
