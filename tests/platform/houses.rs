@@ -15,6 +15,9 @@ const BOOK: &str = "
 {apiVersion: scrap/v1, kind: Policy, metadata: {name: everywhere},
  spec: {replicate: {mode: sync, withoutCopy: wait, copies: 3}, failover: {after: 0s}}}
 ---
+{apiVersion: scrap/v1, kind: Policy, metadata: {name: proxy},
+ spec: {replicate: {every: 5s, copies: 3}, failover: {after: 0s, maxDataLoss: 30d}}}
+---
 {apiVersion: scrap/v1, kind: Grain, metadata: {name: book},
  spec: {template: busybox, network: {name: lan}, resources: {disk: 128MiB}, policy: everywhere,
         ingress: [{port: 80, host: book.home.test, public: true}], health: {http: {port: 80}}}}";
@@ -66,15 +69,6 @@ async fn no_acknowledged_write_is_lost_when_a_house_goes_dark() -> anyhow::Resul
     it.lab.import(WebServer::Busybox, &file).await?;
     it.create_public(VPS, "").await?;
     it.lab.apply(BOOK).await?;
-    it.lab
-        .ctl(&[
-            "api",
-            "patch",
-            "/v1/policies/proxy?force=true",
-            "--data",
-            r#"{"spec": {"replicate": {"copies": 3}}}"#,
-        ])
-        .await?;
     let writer = Writer { it: &it, page: Cell::new(0), acknowledged: RefCell::default() };
     tokio::select! {
         result = writer.run() => result?,
@@ -130,7 +124,7 @@ async fn cause_faults(it: &ProxyLab, writer: &Writer<'_>) -> anyhow::Result<()> 
     lab.sh("router", "ip address del 8.8.8.1/24 dev wan0; ip address add 8.8.8.3/24 dev wan0")
         .await?;
     writer.continues("a new address of the router").await?;
-    lab.wait_for_output(&["status"], "is healthy").await?;
+    lab.wait_for_output(&["status"], " HEALTHY ").await?;
 
     let forecast = it.ctl("forecast --zone house-a").await?;
     eprintln!("{forecast}");

@@ -89,7 +89,10 @@ responds 'it responds after following the hint'
 
 step 1 'tunnel: it becomes lossless' <<'SH'
 move_to node1
-scrapctl api PATCH '/v1/policies/tunnel?force=true' --data '{"spec": {"replicate": {"mode": "sync", "withoutCopy": "wait"}}}'
+scrapctl apply -f - <<'YAML'
+{apiVersion: scrap/v1, kind: Policy, metadata: {name: tunnel},
+ spec: {replicate: {mode: sync, withoutCopy: wait, copies: 1}, failover: {after: 0s}}}
+YAML
 SH
 responds 'it responds with a synchronous copy'
 step 1 'tunnel: the copy is complete' <<<"eventually prints 'active;' scrapctl info tunnel"
