@@ -166,8 +166,8 @@ async fn distrust_vps(it: &ProxyLab) -> anyhow::Result<()> {
 async fn tunnel_recovers_from_faults_or_names_their_cause() -> anyhow::Result<()> {
     let it = start().await?;
     let (lab, large) = (&it.lab, "head -c 20M /dev/zero");
-    let narrow = "ip -4 route show proto kernel | while read -r it; do ip route change $it mtu lock 1280; done";
-    lab.sh("router", narrow).await?;
+    // A veth pair drops larger packets without an ICMP error.
+    lab.sh("router", "ip link set wan0 mtu 1280").await?;
     let upload = it.curl(VPS, "-m 60 -H Expect: --data-binary @- https://web.home.test/");
     it.until("internet", &format!("{large} | {upload}"), "20971520").await?;
     let header = "-H \"X-Large: $(printf %09000d 1)\" https://web.home.test/";

@@ -130,7 +130,7 @@ async fn throughput(it: &ProxyLab, node: &str) -> anyhow::Result<()> {
     it.lab.sh(node, "ip link delete plain").await.map(drop)
 }
 
-/// Forwards [`PLAIN_PORT`] of the VPS to port 443 of a node, with the same WireGuard and MTU as in a grain.
+/// Forwards [`PLAIN_PORT`] of the VPS to port 443 of a node, with the same WireGuard, MTU and MSS as in a grain.
 async fn connect_node_to_vps(it: &ProxyLab, node: &str) -> anyhow::Result<()> {
     let key = |name: &str| format!("{}/{name}.key", it.lab.dir.display());
     let (of_vps, of_node) = (key("vps"), key("node"));
@@ -151,6 +151,7 @@ async fn connect_node_to_vps(it: &ProxyLab, node: &str) -> anyhow::Result<()> {
     let rules = format!(
         "nft 'table ip plain {{
           chain ports {{ type nat hook prerouting priority dstnat; tcp dport {PLAIN_PORT} dnat to 10.97.0.2:443; }}
+          chain clamp {{ type filter hook forward priority filter; tcp flags & syn == syn tcp option maxseg size set 1140; }}
           chain sources {{ type nat hook postrouting priority srcnat; oifname plain masquerade; }}
         }}'"
     );

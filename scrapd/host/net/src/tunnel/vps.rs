@@ -12,6 +12,9 @@ use scrap_schema::spec::{Endpoint, TunnelPort};
 use super::rules::{family, lines, port_matches};
 use super::{MTU, TunnelRules};
 
+/// Leaves room for the headers of WireGuard and of TCP, both over IPv6. So an encrypted segment fits through a path with
+/// the least MTU, even if that drops fragments and ICMP errors.
+const MSS: u16 = MTU - 80 - 60;
 /// With IPv6 forwarding, the kernel would ignore the router advertisements from which a VPS can have its default route.
 const FORWARD6: &str = "\
 PreUp = for it in /proc/sys/net/ipv6/conf/*/accept_ra; do [ \"$(cat $it)\" != 1 ] || echo 2 >$it; done
@@ -35,13 +38,13 @@ pub fn vps_file(
     let has_v6 = all().flat_map(|it| &it.addresses).any(IpAddr::is_ipv6);
     let has_ssh = all().flat_map(|it| &it.ports).any(|it| it.overlaps(TunnelPort::tcp(22)));
     let has_udp = all().flat_map(|it| &it.ports).any(|it| it.is_udp);
-    let (port, mss) = (endpoint.port(), MTU - 60);
+    let port = endpoint.port();
     let mut commands = vec![
         "add table inet wg-%i; delete table inet wg-%i; add table inet wg-%i".to_owned(),
         "add chain inet wg-%i ports { type nat hook prerouting priority dstnat - 10; }".to_owned(),
         "add chain inet wg-%i sources { type nat hook postrouting priority srcnat; iifname \"%i\" masquerade; }".to_owned(),
         "add chain inet wg-%i own { type filter hook input priority filter; iifname \"%i\" drop; }".to_owned(),
-        format!("add chain inet wg-%i tunnel {{ tcp flags & syn == syn tcp option maxseg size set {mss}; ct state established,related accept; ct status dnat oifname \"%i\" accept; }}"),
+        format!("add chain inet wg-%i tunnel {{ tcp flags & syn == syn tcp option maxseg size set {MSS}; ct state established,related accept; ct status dnat oifname \"%i\" accept; }}"),
         "add chain inet wg-%i through { type filter hook forward priority filter; iifname \"%i\" goto tunnel; oifname \"%i\" goto tunnel; }".to_owned(),
     ];
     commands.extend(all().flat_map(grain_commands));
