@@ -85,3 +85,4 @@ serves_page() { prints "^$1$" wget -qO- -t 1 -T 20 http://10.77.0.109/; }
 
 runs_on() { prints "^$name,$1$" scrapctl ls -o csv --columns name,node; }
 move_to() { runs_on "$1" || scrapctl --timeout 25m migrate "$name" --to "$1"; }
+is_protected() { prints 'Protected *yes .* would be lost$' scrapctl info "$name"; }

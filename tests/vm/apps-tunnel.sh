@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The part `tunnel` of `apps`: the WireGuard of the kernel. The third machine is the VPS. The host is the router with NAT,
-# and the client in the internet.
+# The part `tunnel` of `apps`: the WireGuard of the kernel. The third machine is the VPS, and the fourth one the witness
+# that automatic failover needs. The host is the router with NAT, and the client in the internet.
 
 # responds TITLE: waits until the application responds through the VPS, and sees the address of its client.
 responds() {
@@ -28,6 +28,13 @@ run host sh -ec 'ip address add 8.8.8.1/24 dev br0 && ip address add 8.8.8.8/24 
   nft "table ip nat { chain out { type nat hook postrouting priority srcnat;
     ip saddr 10.77.0.0/24 ip daddr 8.8.8.9 snat to 8.8.8.1; }; }"'
 
+step 1 'tunnel: a witness is invited' <<<'scrapctl --quiet node add node4 --role witness >/host/join'
+step 4 'tunnel: the witness joins' <<'SH'
+install_package
+bash -ec "$(cat /host/join) --no-ask --timeout 300s"
+start_node
+SH
+
 step 1 'tunnel: an application with a tunnel starts' <<'SH'
 scrapctl apply -f - <<'YAML'
 {apiVersion: scrap/v1, kind: Policy, metadata: {name: tunnel}, spec: {replicate: {copies: 1}, failover: {after: 0s}}}
@@ -50,24 +57,26 @@ SH
 start_vps
 responds 'it sees the address of its client'
 step 1 'tunnel: it is open, and moves' <<'SH'
-eventually prints '8.8.8.9, open' scrapctl info tunnel
+eventually prints '8.8.8.9:51820, open' scrapctl info tunnel
 move_to node1
 move_to node2
 SH
 responds 'it responds after a move'
 
-step 1 'tunnel: a node that loses only its cluster is fenced' <<'SH'
-nft 'table inet cut { chain in { type filter hook input priority filter; ip saddr 10.77.0.2 drop; }; }'
-eventually runs_on node1
+step 1 'tunnel: it can fail over' <<<'eventually is_protected'
+step 2 'tunnel: a node loses only its cluster' <<'SH'
+nft 'table inet cut { chain in { type filter hook input priority filter; ip saddr { 10.77.0.1, 10.77.0.4 } drop; }; }'
 SH
+step 1 'tunnel: it fails over' <<<'eventually runs_on node1'
 responds 'it responds after the failover'
 step 2 'tunnel: the fenced node sends nothing to the VPS' <<'SH'
 [ -d /sys/module/wireguard ]
 fails_with '^0 packets captured' timeout 15 tcpdump -n -c 1 -i eth0 -Q out udp port 51820
+nft delete table inet cut
 SH
 step 1 'tunnel: it moves back' <<'SH'
-nft delete table inet cut
 eventually move_to node2
+eventually is_protected
 SH
 run kill 2
 responds 'it responds after a power cut'
@@ -97,7 +106,9 @@ SH
 responds 'it responds with a synchronous copy'
 step 1 'tunnel: the copy is complete' <<<"eventually prints 'active;' scrapctl info tunnel"
 run cut 2
-step 1 'tunnel: it writes without its copy' <<<"service=web within tunnel 'date >/data/now; sync /data/now'"
+step 1 'tunnel: it writes without its copy' <<'SH'
+service=web fails_with 'not on its synchronous copy' within tunnel 'date >/data/now; sync /data/now'
+SH
 if run host curl -s -m 20 http://8.8.8.9/cgi-bin/who; then step 1 'tunnel: its responses wait for the copy' <<<false; fi
 run join 2
 responds 'its responses wait for the copy, and continue'
