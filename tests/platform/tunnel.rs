@@ -207,10 +207,13 @@ async fn tunnel_recovers_from_faults_or_names_their_cause() -> anyhow::Result<()
     sees_client(&it, "8.8.8.19").await?;
 
     let owner = lab.owner("proxy").await?;
+    let inside = "nsenter -n -t $(pgrep -x traefik)";
+    // With the WireGuard of the kernel, there is no process to kill.
+    let remove = format!("{inside} ip link delete $({inside} wg show interfaces)");
     for fault in
-        ["nsenter -n -t $(pgrep -x traefik) nft flush ruleset", "pkill -KILL -x wireguard-go"]
+        [format!("{inside} nft flush ruleset"), format!("pkill -KILL -x wireguard-go || {remove}")]
     {
-        lab.sh(&owner, fault).await?;
+        lab.sh(&owner, &fault).await?;
         sees_client(&it, "8.8.8.19").await?;
     }
     patch(r#"{"spec": {"tunnel": null}}"#).await?;
