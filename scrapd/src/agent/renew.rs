@@ -197,13 +197,14 @@ async fn wait_until_removed(local: &LocalNode) {
 enum NotRegistered {
     /// The cluster has no such member.
     Refused(Refusal),
-    /// There is no leader at present, or the machine provides no random numbers.
+    /// There is no leader at present, a lease has to expire first, or the machine provides no random numbers.
     NotNow,
 }
 
 /// Tries to register this start once.
 async fn register(renewer: &Renewer) -> Result<BootId, NotRegistered> {
     let local = &*renewer.local;
+    require_closed_lease_expired(local)?;
     let boot = BootId(new_start_id());
     let token = Token::generate().map_err(|why| {
         warn!(%why, "this machine provides no random numbers");
@@ -227,6 +228,8 @@ async fn register(renewer: &Renewer) -> Result<BootId, NotRegistered> {
         let is_early = matches!(refusal, Refusal::OutOfDate { .. });
         if is_early { NotRegistered::NotNow } else { NotRegistered::Refused(refusal) }
     })?;
+    // The report of the guard can have been committed just before this registration.
+    require_closed_lease_expired(local)?;
     info!(node = %local.name, index = committed.index, "registered");
     // The guard comes first: nothing that needs the lease starts before the registration below.
     local.host.guard.register(local.me, boot, &token);
@@ -237,6 +240,18 @@ async fn register(renewer: &Renewer) -> Result<BootId, NotRegistered> {
     });
     local.agent.wake();
     Ok(boot)
+}
+
+/// Fails while a start in progress could use a late grant for a registration that the guard has closed.
+fn require_closed_lease_expired(local: &LocalNode) -> Result<(), NotRegistered> {
+    let Some(written) = local.host.guard.closed_lease() else { return Ok(()) };
+    let timing = local.consensus.read(|cluster| cluster.timing());
+    let is_valid = local.agent.with(|state| {
+        // What an earlier daemon has written can be from another boot clock.
+        let written = state.registered.map(|_| written);
+        state.lease_holder.close(timing, written, clock::boot_time())
+    });
+    if is_valid { Err(NotRegistered::NotNow) } else { Ok(()) }
 }
 
 /// Returns a number that no other start of a daemon has.

@@ -46,7 +46,7 @@ pub struct AgentState {
     /// The facts that `plan_node` decides on.
     pub facts: HostFacts,
     /// This node's side of its lease.
-    lease_holder: LeaseHolder,
+    pub(crate) lease_holder: LeaseHolder,
     /// The disks of the pool and of the system.
     pub(crate) disks: Vec<DiskFacts>,
     /// `None`: the node has no disk key, or has not checked its encryption yet.

@@ -193,6 +193,13 @@ impl AnyGuard {
         self.guard().is_some_and(|guard| guard.shared_state().is_closed(boot))
     }
 
+    /// Returns the end of the lease, if the guard has closed the present registration.
+    #[must_use]
+    pub fn closed_lease(&self) -> Option<BootTime> {
+        let shared_state = self.guard()?.shared_state();
+        shared_state.is_registration_closed().then(|| shared_state.lease())
+    }
+
     /// Returns the number of grains that the guard had to kill because their keepers did not stop them.
     #[must_use]
     pub fn kills(&self) -> u64 {

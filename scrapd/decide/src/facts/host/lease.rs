@@ -83,4 +83,14 @@ impl LeaseHolder {
         }
         self.lease != before
     }
+
+    /// Discards the grants that wait for log entries, and returns whether a keeper would still accept a deadline of this
+    /// lease. `written` is the latest deadline that the guard knows, which can be one of longer timeouts.
+    ///
+    /// A grant can arrive after the guard has closed the registration, and the grains have failed over. A start that is
+    /// planned with it fails only as long as the guard has no new registration.
+    pub fn close(&mut self, timing: Timing, written: Option<BootTime>, now: BootTime) -> bool {
+        self.pending.clear();
+        self.lease.deadline(timing).max(written).is_some_and(|deadline| now < deadline)
+    }
 }

@@ -31,16 +31,13 @@ fn lease_counts_from_send_time_and_expires_before_kill_deadline() {
     assert_eq!(lease_state(Some(1_000), 99_000), (false, Some(10_000), None));
 }
 
+fn answer(verdict: RenewalStatus, sent: u64, index: u64) -> RenewalAnswer {
+    let (sent, confirmed) = (BootTime(sent), BTreeMap::new());
+    RenewalAnswer { sent, verdict, index, wants_full: false, confirmed, silence: None }
+}
+
 #[test]
 fn grant_counts_after_the_leaders_index_is_applied() {
-    let answer = |verdict, sent, index| RenewalAnswer {
-        sent: BootTime(sent),
-        verdict,
-        index,
-        wants_full: false,
-        confirmed: BTreeMap::new(),
-        silence: None,
-    };
     let granted =
         |lease_holder: &LeaseHolder| lease_holder.lease().granted.map(|granted| granted.0);
     let mut lease_holder = LeaseHolder::default();
@@ -69,6 +66,26 @@ fn grant_counts_after_the_leaders_index_is_applied() {
     }
     assert!(lease_holder.applied(199));
     assert_eq!(granted(&lease_holder), Some(13_100));
+}
+
+#[test]
+fn closed_lease_lasts_until_its_latest_deadline_and_takes_no_pending_grant() {
+    let (mut lease_holder, timing) = (LeaseHolder::default(), Timing::default());
+    assert!(!lease_holder.close(timing, None, BootTime(0)));
+    for (sent, index) in [(1_000, 5), (2_000, 7)] {
+        lease_holder.answered(&answer(RenewalStatus::Granted, sent, index), BootTime(3_000));
+    }
+    lease_holder.applied(5);
+    for (written, now, is_valid) in [
+        (None, 9_999, true),
+        (Some(4_000), 9_999, true),
+        (Some(4_000), 10_000, false),
+        (Some(20_000), 10_000, true),
+    ] {
+        let written = written.map(BootTime);
+        assert_eq!(lease_holder.close(timing, written, BootTime(now)), is_valid, "{now}");
+    }
+    assert!(!lease_holder.applied(7));
 }
 
 #[test]
