@@ -349,6 +349,12 @@ impl Sim {
         if machine.guard_state.is_over(machine.boot) {
             machine.register = true;
         }
+        // Like the daemon, it neither registers nor renews until the lease of a closed registration has expired.
+        let (timing, clock) = (machine.cluster.timing(), machine.clock.read(now));
+        let written = machine.guard_state.lease.filter(|_| machine.registered.is_some());
+        if machine.guard_state.is_closed() && machine.lease_holder.close(timing, written, clock) {
+            return;
+        }
         if machine.register && now >= machine.next_registration {
             self.register(at);
         }
@@ -364,11 +370,6 @@ impl Sim {
     /// Registers a node. Each attempt has its own number, also if it was not answered.
     fn register(&mut self, at: usize) {
         let machine = &mut self.machines[at];
-        let (timing, now) = (machine.cluster.timing(), machine.clock.read(self.now));
-        let written = machine.guard_state.lease.filter(|_| machine.registered.is_some());
-        if machine.guard_state.is_closed() && machine.lease_holder.close(timing, written, now) {
-            return;
-        }
         machine.boots += 1;
         machine.next_registration = self.now + REGISTER_AGAIN_MS;
         let (node, boot, facts) = (machine.id, BootId(machine.boots), machine.facts.clone());
