@@ -13,7 +13,6 @@ use scrap_schema::node::{Renewal, RenewalAnswer};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 
 use super::messages::{
     CertificateRequest, DecryptedSecrets, FoundDatasets, HEADER_FEATURES, HEADER_OFFER,
@@ -25,6 +24,10 @@ use crate::consensus::Consensus;
 use crate::logging::chain;
 use crate::trust::TrustError;
 
+mod error;
+
+pub use error::{PeerError, PeerResult};
+
 /// Limit for a query to another node.
 const ASK: Duration = Duration::from_secs(5);
 /// Limit for a query for which the other node reads its whole pool.
@@ -35,41 +38,6 @@ const ARRIVAL: Duration = Duration::from_secs(75);
 const CONNECT: Duration = Duration::from_secs(2);
 /// Idle time after which the kernel checks whether the other machine is still reachable, and interval of these checks.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-
-/// An error of a call to another node.
-#[derive(Debug, Error)]
-pub enum PeerError {
-    /// The node is not a member, or its address is invalid.
-    #[error("{0} is not a member")]
-    Unknown(String),
-    /// The node cannot be reached, or the connection broke.
-    #[error("cannot reach node {node} for {what}")]
-    Unreachable {
-        /// The node.
-        node: String,
-        /// The purpose of the call.
-        what: &'static str,
-        /// The cause.
-        #[source]
-        source: reqwest::Error,
-    },
-    /// This node was removed from the cluster.
-    #[error("node {0} reports that this node was removed from the cluster")]
-    Removed(String),
-    /// The node refused the call.
-    #[error("node {node} rejected {what}: {why}")]
-    Refused {
-        /// The node.
-        node: String,
-        /// The purpose of the call.
-        what: &'static str,
-        /// The reason that the node stated.
-        why: String,
-    },
-}
-
-/// The result of a call to another node.
-pub type PeerResult<T> = Result<T, PeerError>;
 
 /// The data of a response, within the limits for streams.
 pub type Download = BoxStream<'static, reqwest::Result<bytes::Bytes>>;
