@@ -217,6 +217,19 @@ async fn pool_features(State(local): State<Arc<LocalNode>>) -> Json<PoolFeatures
     Json(transfer::pool_features(&local).await)
 }
 
+/// Returns the id of a grain if the caller may read its secrets.
+async fn authorize_secrets(
+    local: &LocalNode,
+    caller: Caller,
+    grain: &str,
+    applied: u64,
+) -> Result<GrainId, Rejection> {
+    let grain: GrainId = parse(grain)?;
+    let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
+    authorize(local, caller, applied, accepts, "secrets of a grain").await?;
+    Ok(grain)
+}
+
 /// Returns the secrets of a grain to the node that owns it. They are at least as new as the log index `applied`, which
 /// the caller has applied.
 async fn secrets_of(
@@ -224,23 +237,19 @@ async fn secrets_of(
     Extension(caller): Extension<Caller>,
     Path((grain, applied)): Path<(String, u64)>,
 ) -> Answer {
-    let grain: GrainId = parse(&grain)?;
-    let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
-    authorize(&local, caller, applied, accepts, "secrets of a grain").await?;
+    let grain = authorize_secrets(&local, caller, &grain, applied).await?;
     let opened = secrets::open(&local.certificates, grain).map_err(conflict)?;
     let no_key = "this node does not have the CA key, which decrypts secrets";
     Ok(Json(opened.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
 }
 
-/// Returns the keys for the tunnel of a grain in the same way.
+/// Returns the keys for the tunnel of a grain to the node that owns it.
 async fn tunnel_keys_of(
     State(local): State<Arc<LocalNode>>,
     Extension(caller): Extension<Caller>,
     Path((grain, applied)): Path<(String, u64)>,
 ) -> Answer {
-    let grain: GrainId = parse(&grain)?;
-    let accepts = |cluster: &Cluster, node| may_read_secrets(cluster, node, grain);
-    authorize(&local, caller, applied, accepts, "secrets of a grain").await?;
+    let grain = authorize_secrets(&local, caller, &grain, applied).await?;
     let keys = tunnel_keys::derive(&local.certificates, grain).map_err(conflict)?;
     let no_key = "the grain has no tunnel, or this node does not have the CA key";
     Ok(Json(keys.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
