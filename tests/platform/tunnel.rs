@@ -76,9 +76,9 @@ async fn public_ports_follow_their_grains_and_nothing_else_is_reachable() -> any
     has_state(&it, "proxy", TunnelState::Open).await?;
     let v6 = it.curl("[2a02:8::9]", "https://web.home.test/");
     it.until("internet", &v6, "X-Forwarded-For: 2a02:8::8\n").await?;
-    send_and_receive_mail(&it).await?;
     use_dashboard(&it).await?;
     assert_eq!(it.script(&["orders"]).await?, "2", "an order has not waited for the VPS");
+    send_and_receive_mail(&it).await?;
     distrust_vps(&it).await?;
 
     it.ctl("clone mail twin").await?;
@@ -175,6 +175,8 @@ async fn tunnel_recovers_from_faults_or_names_their_cause() -> anyhow::Result<()
 
     lab.sh("vps", "wg genkey | wg set scrap private-key /dev/stdin").await?;
     lab.wait_for_output(&["status"], "its file is missing or has another key").await?;
+    // The local network keeps its certificates.
+    it.serial("web.home.test").await?;
     let metrics = "for n in 1 2 3; do scrapctl --server 10.99.0.$n:7272 api get /metrics; done";
     it.until("client", metrics, "scrap_tunnel_up{grain=\"proxy\"} 0").await?;
     it.script(&["vps", "proxy"]).await?;

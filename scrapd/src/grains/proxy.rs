@@ -58,7 +58,7 @@ pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io:
     }
     fs::create_dir_all(folder(local, grain))?;
     fs::set_permissions(folder(local, grain), Permissions::from_mode(0o755))?;
-    write_routes(local, grain, &BTreeSet::new())
+    write_routes(local, grain, &names_awaiting_vps(local))
 }
 
 fn folder(local: &LocalNode, grain: GrainId) -> PathBuf {
@@ -69,6 +69,24 @@ fn folder(local: &LocalNode, grain: GrainId) -> PathBuf {
 pub(crate) fn local_addresses(local: &LocalNode) -> Vec<Cidr> {
     let LocalNetwork { networks, routers } = local.host.net.local_network();
     local.consensus.read(|cluster| local_clients(cluster, &networks, &routers))
+}
+
+/// Returns the names whose orders would fail, because HTTP-01 needs a VPS that does not respond.
+fn names_awaiting_vps(local: &LocalNode) -> BTreeSet<HostName> {
+    let through_vps = local.consensus.read(|cluster| {
+        let (proxy, spec) = routes::proxy(cluster)?;
+        active_tunnel(cluster, proxy)?;
+        let has_dns = spec.acme.as_ref().is_some_and(|it| it.dns.is_some());
+        let hosts = routes::routes(cluster).map(|it| it.host.clone());
+        Some((proxy.id, hosts.filter(|it| !(has_dns && spec.has_domain_of(it))).collect()))
+    });
+    let Some((proxy, names)) = through_vps else { return BTreeSet::new() };
+    match local.agent.with(|state| Some(state.tunnels.get(&proxy)?.as_ref()?.state)) {
+        Some(TunnelState::Connected | TunnelState::Open | TunnelState::NotForwarded) => {
+            BTreeSet::new()
+        }
+        _ => names,
+    }
 }
 
 /// Writes the routes of the present state. No certificate is ordered for the names in `paused`.
@@ -102,18 +120,12 @@ pub(crate) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken)
     let (mut checks, mut probes) = (Checks::default(), JoinSet::new());
     while !shutdown.is_cancelled() {
         changes.mark_unchanged();
-        let (owned, has_tunnel, targets) = local.consensus.read(|cluster| {
+        let (owned, targets) = local.consensus.read(|cluster| {
             let owned = routes::proxy(cluster).filter(|(proxy, _)| proxy.owner == Some(local.me));
-            let has_tunnel = owned.is_some_and(|it| active_tunnel(cluster, it.0).is_some());
-            (owned.map(|it| it.0.id), has_tunnel, owned.and_then(|it| Targets::of(cluster, it)))
+            (owned.map(|it| it.0.id), owned.and_then(|it| Targets::of(cluster, it)))
         });
         let now = clock::now();
-        let tunnel = local.agent.with(|state| Some(state.tunnels.get(&owned?)?.as_ref()?.state));
-        checks.awaits_vps = has_tunnel
-            && !matches!(
-                tunnel,
-                Some(TunnelState::Connected | TunnelState::Open | TunnelState::NotForwarded)
-            );
+        checks.awaiting_vps = names_awaiting_vps(&local);
         checks.follow(targets, now);
         for request in checks.take_due(now) {
             probes.spawn(async move { (probe::send(&request).await, request) });

@@ -73,13 +73,15 @@ impl ProxyLab {
         .await
     }
 
-    /// Does the same with a tunnel to this endpoint, sets up the VPS, and points all names to it.
+    /// Does the same with a tunnel to this endpoint, and points all names to the VPS. Sets it up when the proxy
+    /// already runs, as users do.
     ///
     /// # Errors
     /// A step fails.
     pub async fn create_public(&self, endpoint: &str, options: &str) -> anyhow::Result<()> {
         self.script(&["point", VPS]).await?;
         self.create(&format!("--tunnel {endpoint} --acme-retry-after 4s {options}")).await?;
+        self.until("client", &format!("curl -sS -m 2 http://{ADDRESS}/"), "").await?;
         self.script(&["vps", "proxy"]).await.map(drop)
     }
 

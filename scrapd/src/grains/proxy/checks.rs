@@ -66,8 +66,8 @@ pub(super) struct Checks {
     names: BTreeMap<HostName, Watched>,
     /// For each missing certificate, by its first name: when its first order began.
     orders: BTreeMap<HostName, BootTime>,
-    /// Whether the VPS of the proxy does not respond. Orders by HTTP-01 would fail, so they begin when it does.
-    pub(super) awaits_vps: bool,
+    /// The names whose first order begins when the VPS of the proxy responds.
+    pub(super) awaiting_vps: BTreeSet<HostName>,
 }
 
 #[derive(Debug, Default)]
@@ -109,7 +109,7 @@ impl Checks {
                 watched.last.iter_mut().for_each(|last| last.failing_since = None);
             }
         }
-        let possible = self.missing().filter(|(host, _)| !self.has_to_wait(host));
+        let possible = self.missing().filter(|(host, _)| !self.awaiting_vps.contains(host));
         let missing: BTreeSet<HostName> = possible.map(|it| it.1.clone()).collect();
         self.orders.retain(|name, _| missing.contains(name));
         for name in missing {
@@ -128,12 +128,6 @@ impl Checks {
         })
     }
 
-    fn has_to_wait(&self, host: &HostName) -> bool {
-        let has_dns = |spec: &ProxySpec| spec.acme.as_ref().is_some_and(|it| it.dns.is_some());
-        let is_by_dns = |it: &Targets| has_dns(&it.spec) && it.spec.has_domain_of(host);
-        self.awaits_vps && !self.targets.as_ref().is_some_and(is_by_dns)
-    }
-
     /// Returns for each missing certificate whether an attempt is open, and the time until the next one.
     fn attempts(&self, now: Now) -> impl Iterator<Item = (&HostName, (bool, Span))> {
         self.missing().filter_map(move |(host, name)| {
@@ -144,9 +138,8 @@ impl Checks {
 
     /// Returns the names whose certificate must not be ordered now.
     pub(super) fn paused_orders(&self, now: Now) -> BTreeSet<HostName> {
-        let waiting = self.missing().map(|it| it.0).filter(|host| self.has_to_wait(host));
         let paused = self.attempts(now).filter(|(_, (is_open, _))| !is_open).map(|it| it.0);
-        paused.chain(waiting).cloned().collect()
+        paused.chain(&self.awaiting_vps).cloned().collect()
     }
 
     /// Returns the requests that are due, and marks them as running.

@@ -58,10 +58,12 @@ fn failed_order_is_repeated_within_the_limits_of_lets_encrypt() {
 
 #[test]
 fn first_order_waits_for_the_vps() {
-    let mut checks = Checks { awaits_vps: true, ..Checks::default() };
+    let awaiting_vps = targets(1).unwrap().names.into_keys().collect();
+    let mut checks = Checks { awaiting_vps, ..Checks::default() };
+    assert_eq!(checks.paused_orders(at(0)).len(), 1, "a name is ordered before its first check");
     assert_eq!(run(&mut checks, 0..1000, false).0, [0; 0]);
     assert_eq!(checks.paused_orders(at(1000)).len(), 1);
-    checks.awaits_vps = false;
+    checks.awaiting_vps.clear();
     checks.follow(targets(1), at(1000));
     assert!(checks.paused_orders(at(1000)).is_empty());
 }
