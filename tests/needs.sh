@@ -54,6 +54,7 @@ optional vm 'a virtual machine whose disks they may remove (see make platform-vm
 need setup 'the setup scripts of nextest' true
 need earlier-release 'the programs of an earlier release (see make upgrade)' is_set SCRAP_EARLIER_RELEASE
 
-# These tests only exist on FreeBSD. tests/vm/freebsd runs the first kind, docs/networking.md describes the second.
+# These tests only exist on FreeBSD. tests/vm/freebsd runs the first kind, and
+# docs/freebsd-interfaces.md describes the second.
 optional vnet 'root and jails with VNET' has_mounts
 optional unused-pf 'SCRAP_TEST_NET=1, and a disabled pf without rules' is_set SCRAP_TEST_NET

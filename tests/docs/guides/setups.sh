@@ -72,7 +72,7 @@ orphan() {
   replace ID "$(ctl -o name orphan ls)"
 }
 
-# Starts a registry with the images of the pages, and an ACME server for `proxy create`.
+# registry [IMAGE...]: starts a registry with the images of the pages, and an ACME server for `proxy create`.
 registry() {
   local options image layout=$work/.image
   local copy=(skopeo --insecure-policy copy --quiet --src-tls-verify=false --dest-tls-verify=false)
@@ -81,10 +81,18 @@ registry() {
   options=$(tests/lab/ingress --name guides up)
   replace 'proxy create' "proxy create $options"
   on client "${copy[@]}" docker://127.0.0.1:5000/library/echo "oci:$layout:echo"
-  for image in vaultwarden/server:1.32.0 library/busybox:1.37 library/busybox:1.38; do
+  for image in vaultwarden/server:1.32.0 library/busybox:1.37 library/busybox:1.38 "$@"; do
     umoci config --image "$layout:echo" --config.label "name=$image"
     on client "${copy[@]}" "oci:$layout:echo" "docker://127.0.0.1:5000/$image"
   done
+}
+
+# Starts a server that accepts the messages of notifiers.
+message_server() {
+  on client setsid -f socat TCP-LISTEN:80,fork,reuseaddr "EXEC:$PWD/tests/lab/overlays/ingress/echo"
+  await 'the server answers' on client curl -f http://127.0.0.1
+  replace https://ntfy.sh "http://$LAN4.250"
+  replace https://hc-ping.com "http://$LAN4.250"
 }
 
 # Starts an SSH server on the machine `vps`, and points all names to it. Needs `registry`.
@@ -144,6 +152,82 @@ certificate() {
 
 # Start
 
+# Lets the image `echo` stand in for FreshRSS. Needs a node, to which it adds a network.
+feed_reader() {
+  network
+  registry freshrss/freshrss:1.26.3 freshrss/freshrss:1.27.0
+}
+
+# news PAGE: starts the application with the compose file of an earlier page.
+news() {
+  feed_reader
+  page=$1 block yaml >"$work/compose.yaml"
+  ctl apply -f compose.yaml
+}
+
+page_first_node() { cluster --nodes 1; }
+
+page_first_grain() {
+  cluster --nodes 1
+  feed_reader
+  yaml 'name: news' >"$work/compose.yaml"
+  step 'scrapctl apply'
+  on client curl -fsS -m 10 http://10.99.1.100/
+  upto 'scrapctl update news --undo'
+  # The page states that the file determines the tag.
+  ctl apply --dry-run -f compose.yaml | grep 'would be updated'
+  answer 'scrapctl update news --undo' news
+}
+
+page_first_name() {
+  local proxy=10.99.1.101
+  cluster --nodes 1
+  news first-grain.md
+  tests/lab/ingress --name guides forward "$proxy"
+  yaml 'name: news' >"$work/compose.yaml"
+  step 'scrapctl apply'
+  await 'the name leads to the application' responds client "$proxy" news.home.example.org 200
+  await 'the name leads to the dashboard' responds client "$proxy" scrap.home.example.org 200
+  responds internet "$WAN4.1" news.home.example.org 403 || die 'the name is public'
+  yaml owner >>"$work/compose.yaml"
+  step 'scrapctl apply'
+  query '.metadata.labels.owner == "ana"' info news
+}
+
+page_first_backup() {
+  local config=/var/www/FreshRSS/data/config.php
+  cluster --nodes 1
+  news first-grain.md
+  write news "$config"
+  upto 'scrapctl backup restore'
+  ctl exec news -- rm "$config"
+  step 'scrapctl backup restore'
+  ctl exec news -- test -s "$config"
+  step 'scrapctl backup restore news --as'
+  answer 'scrapctl backup restore news' news
+  message_server
+}
+
+page_more_nodes() {
+  local name
+  cluster --bare --witness cleo
+  lab daemon ada start
+  news first-grain.md
+  replace 'add pi' 'add cleo'
+  for name in ben cleo; do
+    step 'scrapctl node add'
+    lab_function node_config "$name" >"$NODES/$name/scrapd.toml"
+    on "$name" bash -c "$(grep -o 'echo scrap1/.*' "$work/.output")"
+    lab daemon "$name" start
+    ctl wait "node/$name" --for online
+  done
+  copied news 2
+  step 'scrapctl migrate'
+  runs_on ben news
+}
+
+# Overview
+
 page_demo() {
   cluster --bare --nodes 1 --datasets dir
   machine=client assignments=$'unset SCRAP_PASS\n'
@@ -151,12 +235,6 @@ page_demo() {
   mkdir "$work/target"
   ln -s "$BIN_DIR" "$work/target/debug"
   on client env -u SCRAP_PASS sh -c 'scrap-demo up && scrap-demo tour'
-}
-
-page_first_grain() {
-  cluster --runtime process --datasets dir
-  step 'scrapctl launch process'
-  cluster
 }
 
 # Run services
@@ -183,8 +261,6 @@ page_catalogue() {
 
 page_containers() {
   cluster --runtime process --datasets dir
-  ctl launch process old -- sleep infinity
-  ctl launch process new -- sleep infinity
   answer 'scrapctl node rm' ben
   upto 'scrapctl network create'
   cluster --nodes 1 --datasets dir
@@ -200,19 +276,16 @@ page_templates() {
   cluster --nodes 1 --datasets dir
   network
   allow file
+  upto 'scrapctl launch process'
+  cluster --nodes 1 --runtime process --datasets dir
 }
 
 page_move_in() {
-  cluster --runtime process --datasets dir
-  # The page allows this for files on the same machine.
+  cluster --nodes 1 --datasets dir
+  # A directory of this machine stands in for the old server.
   replace 'ssh root@old tar -C /var/www/html' 'tar -C html'
   allow ssh
   file html/index.html
-  yaml apiVersion >"$work/site.yaml"
-  upto 'scrapctl exec site -- ls'
-  { yaml apiVersion | grep -v command:; yaml python3; } >"$work/site.yaml"
-  upto 'ssh root@old'
-  cluster --nodes 1 --datasets dir
   ctl template import debian "$("$RECIPES/debian" --suite trixie)"
   ctl launch debian web
 }
@@ -559,10 +632,8 @@ page_README() {
 }
 
 page_uninstall() {
-  cluster --runtime process
-  ctl launch process site -- sleep infinity
+  cluster
   answer 'scrapctl node rm' ben
-  upto 'scrapctl exec web'
   grains web
   write web /var/www/html/index.html
   copied web
@@ -598,10 +669,7 @@ page_dashboard() {
 
 page_notifications() {
   cluster
-  on client setsid -f socat TCP-LISTEN:80,fork,reuseaddr "EXEC:$PWD/tests/lab/overlays/ingress/echo"
-  await 'the server answers' on client curl -f http://127.0.0.1
-  replace https://ntfy.sh "http://$LAN4.250"
-  replace https://hc-ping.com "http://$LAN4.250"
+  message_server
   upto 'manifest Notifier'
   ctl secret set mail-server <<<"smtp://$LAN4.250?tls=none"
 }
