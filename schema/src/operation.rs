@@ -347,7 +347,7 @@ impl Loss {
         let is_less = less.ms() < self.window_ms;
         is_less.then(|| {
             format!(
-                "about {} if the old owner failed right after its last renewal",
+                "about {} if the old node failed right after its last renewal",
                 less.rounded_up()
             )
         })

@@ -269,7 +269,7 @@ fn policy_can_require_an_operator_or_a_delay() {
     let mut world = fenced("1.5", "1.9");
     let prompt = world.cluster.policies.get_mut(&"prompt".parse().unwrap()).unwrap();
     prompt.policy.failover.after = Span::from_secs(60);
-    assert_eq!(choice(&mut world), "its policy gives the owner 30 s more to come back");
+    assert_eq!(choice(&mut world), "its policy gives its node 30 s more to come back");
     world.wait(30_000);
     assert_eq!(choice(&mut world), "n3 from 109, loses 24 s");
     let prompt = world.cluster.policies.get_mut(&"prompt".parse().unwrap()).unwrap();
@@ -287,10 +287,10 @@ fn renewing_owner_extends_the_delay_for_a_limited_time() {
     world.wait(90_000);
     world.observed.timers.clear();
     world.report(1, Default::default());
-    assert_eq!(choice(&mut world), "its policy gives the owner 60 s more to come back");
+    assert_eq!(choice(&mut world), "its policy gives its node 60 s more to come back");
     world.wait(50_000);
     world.report(1, Default::default());
-    assert_eq!(choice(&mut world), "its policy gives the owner 60 s more to come back");
+    assert_eq!(choice(&mut world), "its policy gives its node 60 s more to come back");
     // The owner renews its lease but does not register.
     world.wait(70_000);
     world.report(1, Default::default());

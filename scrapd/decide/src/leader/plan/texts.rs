@@ -115,7 +115,7 @@ impl BlockedReason {
                 f.write_str("the leader waits for reports about all copies")
             }
             Self::FailoverDelay { left, .. } => {
-                write!(f, "its policy gives the owner {} more to come back", left.rounded_up())
+                write!(f, "its policy gives its node {} more to come back", left.rounded_up())
             }
             Self::EpochRejected { owner } => write!(
                 f,
