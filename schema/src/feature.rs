@@ -85,6 +85,7 @@ features! {
         ProtectedTargets: "`protected` and `password` of targets, and the test of append-only servers",
         VolumePools: "`pool` of volumes",
         Tunnels: "tunnels, a name for the dashboard, and placement by the subnets of nodes",
+        NotifierFilters: "`severity` and `grains` of notifiers",
     }
 }
 

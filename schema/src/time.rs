@@ -61,6 +61,16 @@ impl Timestamp {
         Some(first..=first + Span::from_ms(rest_ms))
     }
 
+    /// Replaces the times in a sentence, which are in UTC.
+    #[must_use]
+    pub fn replace_in(sentence: &str, format: impl Fn(Self) -> String) -> String {
+        let replace = |word: &str| {
+            let bare = word.trim_end_matches([',', ';', ':', '.', ')']);
+            bare.parse().map_or_else(|_| word.to_owned(), |at| word.replacen(bare, &format(at), 1))
+        };
+        sentence.split(' ').map(replace).collect::<Vec<_>>().join(" ")
+    }
+
     /// Returns the first moment of which [`Self::months`] returns this number, if it has a date.
     pub(crate) fn from_months(months: i64) -> Option<Self> {
         let (year, month) = (months.div_euclid(12), months.rem_euclid(12) + 1);

@@ -9,6 +9,7 @@
 //!
 //! **Never:** pass its own decisions on to another leader. The next leader may have newer information.
 
+mod outlooks;
 mod power;
 mod state;
 mod view_input;
@@ -148,13 +149,16 @@ pub async fn run(
                 earlier_contact,
                 ..Observed::from(clock::now())
             };
-            *leader_memory = LeaderMemory { observed, waiting: Vec::new() };
+            *leader_memory = LeaderMemory { observed, ..LeaderMemory::default() };
         });
         let leading = shutdown.child_token();
         let keeping = maintain_members(leader.clone(), certificates.clone(), leading.clone());
         let members = tokio::spawn(keeping);
-        plan_while_leading(&leader, term, &shutdown).await;
-        leading.cancel();
+        let planning = async {
+            plan_while_leading(&leader, term, &shutdown).await;
+            leading.cancel();
+        };
+        tokio::join!(planning, leading.run_until_cancelled(outlooks::maintain(&leader)));
         if members.await.is_err() {
             warn!("the task that updates the members of the consensus failed");
         }

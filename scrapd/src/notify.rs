@@ -13,17 +13,21 @@ mod web;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use jiff::tz::TimeZone;
 use scrap_decide::explain::health::ViewInput;
-use scrap_decide::explain::notify::{self, Watch};
+use scrap_decide::explain::notify::{self, Origin, Recipient, Watch};
 use scrap_decide::state::cluster::NotifierRecord;
+use scrap_decide::state::routes::dashboard_host;
 use scrap_host::os::clock;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::Name;
 use scrap_schema::kind::{
     Kind as _, Notification, NotifierService, NotifierSpec, NotifierStatus, Notifiers, ObjectStatus,
 };
-use scrap_schema::time::BootTime;
+use scrap_schema::spec::HostName;
+use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Span;
+use scrap_wire::dashboard::ROOT;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -48,6 +52,8 @@ pub struct Sender {
     pub certificates: CertificateManager,
     /// The reports of the nodes.
     pub leader: LeaderState,
+    /// The address at which browsers reach this node.
+    pub browser_address: String,
 }
 
 /// Keeps a task for each notifier until `ends` is cancelled. Without notifiers, it wakes only for log entries.
@@ -69,14 +75,27 @@ pub async fn run(sender: Sender, ends: CancellationToken) {
 }
 
 impl Sender {
-    fn with_input<R>(&self, f: impl FnOnce(&ViewInput<'_>) -> R) -> R {
-        self.leader.with_view_input(&self.certificates.consensus, f)
+    fn with_input<R>(&self, f: impl FnOnce(&ViewInput<'_>, &Origin<'_>) -> R) -> R {
+        let zone = TimeZone::system();
+        let local_time = &|at: Timestamp| match jiff::Timestamp::from_millisecond(at.0) {
+            Ok(at) => at.to_zoned(zone.clone()).strftime("%-d %b %H:%M:%S %Z").to_string(),
+            Err(_) => at.to_string(),
+        };
+        self.leader.with_view_input(&self.certificates.consensus, |input| {
+            // Without a leader, the proxy stops.
+            let at_proxy = dashboard_host(input.cluster).filter(|_| input.raft.leader.is_some());
+            let address = at_proxy.map_or(self.browser_address.as_str(), HostName::as_str);
+            f(input, &Origin { dashboard: format!("https://{address}{ROOT}"), local_time })
+        })
     }
 
     /// Returns a message that names this node.
-    fn own_message(&self, text: fn(&ViewInput<'_>, &Name) -> Notification) -> Option<Notification> {
-        self.with_input(|input| {
-            Some(text(input, &input.cluster.nodes.get(&self.certificates.me)?.name))
+    fn own_message(
+        &self,
+        text: fn(&ViewInput<'_>, &Origin<'_>, &Name) -> Notification,
+    ) -> Option<Notification> {
+        self.with_input(|input, origin| {
+            Some(text(input, origin, &input.cluster.nodes.get(&self.certificates.me)?.name))
         })
     }
 
@@ -213,8 +232,9 @@ impl Channel {
     async fn lead(&mut self) -> Option<()> {
         let (spec, record, index) = self.sender.read(&self.name)?;
         let is_ping = spec.service == NotifierService::Ping;
-        let next = |input: &ViewInput<'_>| {
-            self.watch.next_record(input, &notify::problems(input)?, &self.name, &record)
+        let to = Recipient { name: &self.name, spec: &spec, record: &record };
+        let next = |input: &ViewInput<'_>, origin: &Origin<'_>| {
+            self.watch.next_record(input, origin, &notify::problems(input)?, to)
         };
         if !is_ping && let Some(next) = self.sender.with_input(next) {
             self.sender.commit(&self.name, &next, index).await;

@@ -153,6 +153,9 @@ pub struct GrainStatus {
     /// Its devices.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub devices: Vec<super::GrainDeviceView>,
+    /// If its node is offline: sentences for people on why it is down, and what happens next.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub outlook: Option<String>,
     /// Why the leader has postponed an action for this grain.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub waiting: Option<WaitingView>,

@@ -40,9 +40,15 @@ pub struct NotifierSpec {
     /// For `mail`: the address of the sender. The default is the first recipient.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
-    /// For `webhook`: the JSON body. In its strings, `{title}`, `{text}`, `{severity}` and `{id}` are replaced.
+    /// For `webhook`: the JSON body. In its strings, `{title}`, `{text}`, `{severity}`, `{url}` and `{id}` are replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
+    /// The least severity of the problems and events that it reports. It also reports the end of these problems.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub severity: Option<Severity>,
+    /// It reports only on these grains and volumes, and on what is critical for the whole cluster. The default is all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub grains: Vec<Name>,
 }
 
 /// A service for messages. `ping` gets none: the leader calls its URL each minute, and it reports when the calls end.
@@ -92,8 +98,8 @@ impl NotifierService {
 
 impl Needs for NotifierSpec {
     fn needs(&self) -> Option<Feature> {
-        let Self { service: _, secret: _, to: _, from: _, body: _ } = self;
-        None
+        let Self { service: _, secret: _, to: _, from: _, body: _, severity, grains } = self;
+        (severity.is_some() || !grains.is_empty()).then_some(Feature::NotifierFilters)
     }
 }
 
@@ -107,6 +113,13 @@ impl Validate for NotifierSpec {
             if is_set && self.service != service {
                 let detail = format!("only the service `{service}` uses it");
                 faults.add_with_hint(at, detail, "leave it out");
+            }
+        }
+        for (at, is_set) in
+            [("/severity", self.severity.is_some()), ("/grains", !self.grains.is_empty())]
+        {
+            if is_set && self.service == NotifierService::Ping {
+                faults.add_with_hint(at, "the service `ping` gets no messages", "leave it out");
             }
         }
         if self.service == NotifierService::Mail && self.to.is_empty() {
@@ -182,8 +195,11 @@ pub struct Notification {
     pub severity: Severity,
     /// One line.
     pub title: String,
-    /// The details, with the commands that help.
+    /// The details, what to do, the local time, and the link.
     pub text: String,
+    /// The link to the dashboard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
 }
 
 /// Response of `POST /v1/notifiers/{name}/test`.

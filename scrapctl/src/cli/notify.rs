@@ -1,10 +1,12 @@
 //! Arguments of `notify`.
 
 use clap::{Args, Subcommand};
+use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 use scrap_schema::kind::{Kind as _, NotifierService, Notifiers};
 
 use super::ObjectCommand;
+use crate::cmd::names;
 use crate::complete;
 
 /// The commands for notifiers.
@@ -28,7 +30,7 @@ pub(crate) struct NotifyAddArgs {
     /// Name of the notifier
     pub(crate) name: Name,
     /// ntfy, mail, webhook, gotify, telegram, discord, slack, matrix, or ping for a monitor that expects a call each minute
-    #[arg(value_parser = parse_service)]
+    #[arg(value_parser = parse::<NotifierService>)]
     pub(crate) service: NotifierService,
     /// URL of the service, which is stored as a secret; `-` reads it from stdin, with headers in further lines
     pub(crate) url: String,
@@ -41,11 +43,17 @@ pub(crate) struct NotifyAddArgs {
     /// Sender of mails; the default is the first recipient
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) from: Option<String>,
-    /// JSON body of a webhook, with {title}, {text}, {severity} and {id} in its strings
+    /// JSON body of a webhook, with {title}, {text}, {severity}, {url} and {id} in its strings
     #[arg(long, value_name = "JSON")]
     pub(crate) body: Option<String>,
+    /// Report only what is at least this severe, and its end: warning or critical
+    #[arg(long, value_parser = parse::<Severity>)]
+    pub(crate) severity: Option<Severity>,
+    /// Report only on this grain or volume; may be repeated
+    #[arg(long = "grain", value_name = "NAME", add = complete::name(names::GRAIN))]
+    pub(crate) grains: Vec<Name>,
 }
 
-fn parse_service(text: &str) -> Result<NotifierService, serde_json::Error> {
+fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
     serde_json::from_value(text.into())
 }

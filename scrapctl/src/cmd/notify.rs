@@ -57,8 +57,9 @@ fn secret_of(notifier: &Name) -> Result<Name> {
 }
 
 async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
-    let NotifyAddArgs { name, service, url, header, to, from, body } = args;
-    let spec = NotifierSpec { service, secret: secret_of(&name)?, to, from, body };
+    let NotifyAddArgs { name, service, url, header, to, from, body, severity, grains } = args;
+    let spec =
+        NotifierSpec { service, secret: secret_of(&name)?, to, from, body, severity, grains };
     if let Some(fault) = spec.validate().into_iter().next() {
         let option = fault.pointer.split('/').nth(1).unwrap_or_default();
         return Err(CommandFailure::Usage {
@@ -187,6 +188,8 @@ impl Managed for Notifiers {
         field(&mut text, "service", &spec.service.to_string());
         field(&mut text, "secret", spec.secret.as_str());
         spec.to.iter().for_each(|recipient| field(&mut text, "to", recipient));
+        spec.severity.iter().for_each(|it| field(&mut text, "severity", &format!("at least {it}")));
+        spec.grains.iter().for_each(|grain| field(&mut text, "grain", grain.as_str()));
         if spec.service != NotifierService::Ping {
             field(
                 &mut text,

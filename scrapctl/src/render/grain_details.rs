@@ -16,6 +16,7 @@ use super::{backups, sync, volumes};
 /// Returns all details of a grain.
 pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> String {
     let mut text = headline(grain, theme);
+    text.extend(grain.status.outlook.iter().map(|outlook| format!("{}\n", clean(outlook))));
     add_facts(&mut text, grain, clock);
     if let Some(downtime) = grain.status.downtime.as_ref().and_then(super::availability::summary) {
         field(&mut text, "downtime", &downtime);

@@ -112,18 +112,7 @@ impl LocalClock {
 
     /// Escapes a sentence from the cluster as [`clean`] does, and converts the times in it to the local format.
     pub(crate) fn localize(&self, text: &str) -> String {
-        let word = |word: &str| {
-            let bare = word.trim_end_matches([',', ';', ':', '.', ')']);
-            match bare.parse::<jiff::Timestamp>() {
-                Ok(at) => {
-                    let rest = word.strip_prefix(bare).unwrap_or_default();
-                    format!("{}{rest}", self.format_time(Timestamp(at.as_millisecond())))
-                }
-                Err(_) => word.to_owned(),
-            }
-        };
-        let words: Vec<String> = clean(text).split(' ').map(word).collect();
-        words.join(" ")
+        Timestamp::replace_in(&clean(text), |at| self.format_time(at))
     }
 
     /// Returns the time since a moment, such as `3 min ago`.

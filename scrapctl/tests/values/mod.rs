@@ -78,6 +78,7 @@ pub(crate) fn copy(node: &str, lag_ms: Option<u64>) -> CopyView {
 pub(crate) fn grain(of: &str) -> GrainView {
     let spec = grain_spec();
     let status = GrainStatus {
+        outlook: None,
         used_by: Vec::new(),
         children: Vec::new(),
         group: Vec::new(),

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use scrap_decide::explain::health::Outlooks;
 use scrap_decide::facts::observed::Observed;
 use scrap_decide::leader::Blocked;
 use scrap_host::os::fence::FenceDirs;
@@ -30,6 +31,7 @@ pub(super) struct Leader {
 pub(super) struct LeaderMemory {
     pub(super) observed: Observed,
     pub(super) waiting: Vec<Blocked>,
+    pub(super) outlooks: Outlooks,
 }
 
 impl LeaderState {

@@ -3,7 +3,7 @@
 use scrap_decide::explain::health::{RaftStatus, ViewInput, by_subject};
 use scrap_host::os::clock;
 
-use super::LeaderState;
+use super::{LeaderMemory, LeaderState};
 use crate::consensus::Consensus;
 
 impl LeaderState {
@@ -25,9 +25,9 @@ impl LeaderState {
         };
         let now = clock::now();
         consensus.read(|cluster| {
-            self.with(|observed, waiting| {
+            self.change(|LeaderMemory { observed, waiting, outlooks }| {
                 let held = by_subject(waiting);
-                f(&ViewInput { cluster, observed, held: &held, raft: &raft, now })
+                f(&ViewInput { cluster, observed, held: &held, outlooks, raft: &raft, now })
             })
         })
     }

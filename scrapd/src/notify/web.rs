@@ -49,7 +49,7 @@ fn request(
     address: &Address,
     message: &Notification,
 ) -> Result<(Method, Url, Option<Value>), String> {
-    let Notification { id, severity, title, text, .. } = message;
+    let Notification { id, severity, title, text, url: link, .. } = message;
     let (mut url, whole) = (address.url.clone(), format!("{title}\n\n{text}"));
     let invalid = || {
         format!("secret {} must begin with a URL such as {}", spec.secret, spec.service.example())
@@ -65,10 +65,12 @@ fn request(
             let path = address.url.path().trim_end_matches('/');
             let (root, topic) = path.rsplit_once('/').ok_or_else(invalid)?;
             url.set_path(&format!("{root}/"));
-            json!({"topic": topic, "title": title, "message": text, "priority": priority([3, 4, 5]), "sequence_id": id})
+            json!({"topic": topic, "title": title, "message": text, "priority": priority([3, 4, 5]), "sequence_id": id, "click": link})
         }
         NotifierService::Gotify => {
-            json!({"title": title, "message": text, "priority": priority([2, 5, 8])})
+            let extras =
+                link.as_ref().map(|it| json!({"client::notification": {"click": {"url": it}}}));
+            json!({"title": title, "message": text, "priority": priority([2, 5, 8]), "extras": extras})
         }
         NotifierService::Telegram => {
             json!({"chat_id": address.parameter("chat_id").ok_or_else(invalid)?, "text": whole})
@@ -98,11 +100,12 @@ fn request(
 
 /// Replaces the placeholders in all strings of a template. Those in the texts of the message stay as they are.
 fn fill(template: Value, message: &Notification) -> Value {
-    let severity = message.severity.to_string();
+    let (severity, url) = (message.severity.to_string(), message.url.clone().unwrap_or_default());
     let values = [
         ("title}", &message.title),
         ("text}", &message.text),
         ("severity}", &severity),
+        ("url}", &url),
         ("id}", &message.id),
     ];
     let filled = |piece: &str| {
@@ -143,8 +146,8 @@ mod tests {
     fn each_service_gets_its_request() {
         let (id, title, text) =
             ("7-1".to_owned(), "a \"{text}\"".to_owned(), "<!channel> @everyone".to_owned());
-        let message =
-            Notification { id, at: Timestamp(0), severity: Severity::Critical, title, text };
+        let (at, url) = (Timestamp(0), Some("https://ada/ui/".to_owned()));
+        let message = Notification { id, at, severity: Severity::Critical, title, text, url };
         let mut all = String::new();
         for service in [
             "ntfy", "gotify", "telegram", "discord", "slack", "matrix", "ping", "webhook",
@@ -152,7 +155,7 @@ mod tests {
         ] {
             let spec = match service {
                 "template" => {
-                    json!({"service": "webhook", "secret": "s", "body": r#"{"a": ["{title} {x} {severity}", 1]}"#})
+                    json!({"service": "webhook", "secret": "s", "body": r#"{"a": ["{title} {x} {severity} {url}", 1]}"#})
                 }
                 _ => json!({"service": service, "secret": "s"}),
             };
@@ -163,9 +166,9 @@ mod tests {
         }
         expect![[r#"
             POST https://ntfy.sh/
-              {"message":"<!channel> @everyone","priority":5,"sequence_id":"7-1","title":"a \"{text}\"","topic":"TOPIC"}
+              {"click":"https://ada/ui/","message":"<!channel> @everyone","priority":5,"sequence_id":"7-1","title":"a \"{text}\"","topic":"TOPIC"}
             POST https://gotify.example.org/message?token=TOKEN
-              {"message":"<!channel> @everyone","priority":8,"title":"a \"{text}\""}
+              {"extras":{"client::notification":{"click":{"url":"https://ada/ui/"}}},"message":"<!channel> @everyone","priority":8,"title":"a \"{text}\""}
             POST https://api.telegram.org/botTOKEN/sendMessage?chat_id=CHAT
               {"chat_id":"CHAT","text":"a \"{text}\"\n\n<!channel> @everyone"}
             POST https://discord.com/api/webhooks/ID/TOKEN
@@ -177,9 +180,9 @@ mod tests {
             GET https://example.org/PATH
               null
             POST https://example.org/PATH
-              {"at":"1970-01-01T00:00:00.000Z","id":"7-1","severity":"critical","text":"<!channel> @everyone","title":"a \"{text}\""}
+              {"at":"1970-01-01T00:00:00.000Z","id":"7-1","severity":"critical","text":"<!channel> @everyone","title":"a \"{text}\"","url":"https://ada/ui/"}
             POST https://example.org/PATH
-              {"a":["a \"{text}\" {x} critical",1]}
+              {"a":["a \"{text}\" {x} critical https://ada/ui/",1]}
         "#]].assert_eq(&all);
     }
 }

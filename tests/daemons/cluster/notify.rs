@@ -82,9 +82,11 @@ async fn failover_is_reported_by_a_new_leader_and_waits_for_a_server_that_is_off
     cluster.create_guestbook(&first, 2).await?;
     cluster.node_mut(&first)?.kill9_with_grains()?;
 
-    let message = pushed(port, "hint: scrapctl info book").await?;
+    let message = pushed(port, "book is back after a failover").await?;
     let text = message["message"].as_str().context("no text")?;
     ensure!(text.contains(&format!("node {first}")) && text.contains("lost"), "{text}");
+    let link = message["click"].as_str().context("no link")?;
+    ensure!(link.ends_with("/ui/grains/book") && text.ends_with(link), "{message}");
     wait_for(SOON, "the status names the notifier", async || {
         Ok(ctl(&cluster, "status").await?.1.contains("ana fails, and is tried again").then_some(()))
     })
@@ -102,7 +104,7 @@ async fn failover_is_reported_by_a_new_leader_and_waits_for_a_server_that_is_off
     let _mailpit = start("mailpit", &arguments, inbox).await?;
     wait_for(SOON, "the mail arrives", async || {
         let mails: Value =
-            serde_json::from_str(&get(inbox, "/api/v1/search?query=scrapctl+info+book").await?)?;
+            serde_json::from_str(&get(inbox, "/api/v1/search?query=book+is+running+again").await?)?;
         Ok((mails["messages"][0]["To"][0]["Address"] == "ana@example.org").then_some(()))
     })
     .await?;
@@ -120,14 +122,14 @@ async fn last_voter_reports_the_loss_and_the_return_of_the_majority() -> anyhow:
     for node in ["ada", "bob"] {
         cluster.node_mut(node)?.kill9()?;
     }
-    let message = pushed(port, "node cy reaches no majority").await?;
+    let message = pushed(port, "Node cy reaches no majority").await?;
     ensure!(
         message["priority"] == 5 && message.to_string().contains("node bob does not answer"),
         "{message}"
     );
     ensure!(message.to_string().contains("It has stopped book"), "{message}");
     cluster.node_mut("ada")?.start()?;
-    pushed(port, "node cy reaches a majority of the voters again").await?;
+    pushed(port, "Node cy reaches a majority of the voters again").await?;
     cluster.end().await
 }
 

@@ -197,6 +197,7 @@ fn quorum_report_shows_different_versions() {
             `protected` and `password` of targets, and the test of append-only servers
             `pool` of volumes
             tunnels, a name for the dashboard, and placement by the subnets of nodes
+            `severity` and `grains` of notifiers
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

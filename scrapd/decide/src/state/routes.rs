@@ -60,6 +60,14 @@ pub fn proxy(cluster: &Cluster) -> Option<(&Grain, &ProxySpec)> {
     cluster.live_grains().find_map(|grain| Some((grain, grain.spec.proxy.as_ref()?)))
 }
 
+/// Returns the name of the dashboard at the proxy, if the proxy runs.
+#[must_use]
+pub fn dashboard_host(cluster: &Cluster) -> Option<&HostName> {
+    let (proxy, _) = proxy(cluster)?;
+    let runs = proxy.started.is_some() && proxy.owner.is_some_and(|it| cluster.is_online(it));
+    proxy.spec.dashboard().filter(|_| runs)?.host.as_ref()
+}
+
 /// Returns the names of one grain. A grain in the trash has none.
 pub fn routes_of(grain: &Grain) -> impl Iterator<Item = Route<'_>> {
     let rules = grain.spec.ingress.iter().filter(|_| grain.trashed_until.is_none());

@@ -146,19 +146,11 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
         )
         .hint("they expire after 10 minutes"));
     }
-    let (own, name) = (&api.daemon.addresses.api, api.daemon.dashboard_name.as_deref());
-    let at_proxy = api.read(|cluster| {
-        let (proxy, _) = routes::proxy(cluster).filter(|(it, _)| it.started.is_some())?;
-        proxy.spec.dashboard()?.host.clone()
-    });
-    let address = match (&at_proxy, name, own.rsplit_once(':')) {
-        (Some(host), ..) => host.to_string(),
-        (None, Some(name), Some((_, port))) => format!("{name}:{port}"),
-        (None, ..) => own.clone(),
-    };
+    let at_proxy = api.read(|cluster| routes::dashboard_host(cluster).map(ToString::to_string));
+    let has_certificate = at_proxy.is_some() || api.daemon.dashboard_name.is_some();
+    let address = at_proxy.unwrap_or_else(|| api.daemon.browser_address());
     let (url, valid_until) =
         (format!("https://{address}{ROOT}#code={code}"), clock::wall() + LINK_LIFETIME);
-    let view =
-        LinkView { code, url, valid_until, has_certificate: at_proxy.is_some() || name.is_some() };
+    let view = LinkView { code, url, valid_until, has_certificate };
     Ok(tokens::no_store((StatusCode::CREATED, Json(view))))
 }

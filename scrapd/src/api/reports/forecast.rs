@@ -134,13 +134,10 @@ fn require_reports(input: &ViewInput<'_>) -> ApiResult<()> {
         let error = ApiError::unavailable("only the leader has the reports of the nodes");
         return Err(error.hint("repeat the request without `stale`"));
     }
-    let has_reported = |node| input.observed.nodes.get(&node).is_some_and(|report| report.full);
-    let mut nodes = input.cluster.nodes.values();
-    match nodes.find(|node| node.liveness.is_online() && !has_reported(node.id)) {
-        Some(node) => Err(ApiError::unavailable(format!(
-            "node {} has not reported to the leader yet",
-            node.name
-        ))),
+    match input.unreported_node() {
+        Some(node) => {
+            Err(ApiError::unavailable(format!("node {node} has not reported to the leader yet")))
+        }
         None => Ok(()),
     }
 }

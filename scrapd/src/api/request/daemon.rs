@@ -89,6 +89,15 @@ impl Daemon {
         crate::notify::Sender {
             certificates: self.certificates.clone(),
             leader: self.leader.clone(),
+            browser_address: self.browser_address(),
+        }
+    }
+
+    /// Returns the address at which browsers reach this node.
+    pub(crate) fn browser_address(&self) -> String {
+        match (&self.dashboard_name, self.addresses.api.rsplit_once(':')) {
+            (Some(name), Some((_, port))) => format!("{name}:{port}"),
+            _ => self.addresses.api.clone(),
         }
     }
 

@@ -1,8 +1,8 @@
 //! The view of a grain. Pure.
 
 use scrap_decide::explain::health::{
-    ViewInput, conditions, device_views, grain_backups, grain_state, limits_error, route_views,
-    sync_view, tunnel_view,
+    ViewInput, conditions, device_views, grain_backups, grain_state, limits_error, outlook,
+    route_views, sync_view, tunnel_view,
 };
 use scrap_decide::placement::stores_only;
 use scrap_decide::state::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
@@ -112,6 +112,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
             .map(|it| it.name.clone())
             .collect(),
         devices: device_views(input.cluster, grain),
+        outlook: outlook(input, grain),
         waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),
         operation: grain.operation,
         snapshots: grain.snapshots.clone(),

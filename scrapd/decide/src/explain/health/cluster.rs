@@ -184,8 +184,12 @@ fn lost_by_owner<'a>(grains: &[(&'a Grain, GrainState)]) -> BTreeMap<NodeId, Vec
 fn unavailable_owner(input: &ViewInput<'_>, owner: NodeId, lost: &[&Grain]) -> Finding {
     let mut all: Vec<String> = lost.iter().map(|grain| grain.name.to_string()).collect();
     all.sort();
-    let why = lost.iter().find_map(|grain| input.blocked_run(grain));
-    let why = why.map_or_else(String::new, |held| format!(" ({})", held.reason));
+    // A grain that needs an operator is more important than one that fails over by itself.
+    let starts = |grain: &Grain| super::outlook::next_start(input, grain);
+    let waiting = lost.iter().filter(|grain| starts(grain).is_none());
+    let why = waiting.filter_map(|grain| Some(input.blocked_run(grain)?.reason.to_string()));
+    let why = why.chain(lost.iter().filter_map(|grain| starts(grain))).next();
+    let why = why.map_or_else(String::new, |why| format!(" ({why})"));
     let node = input.cluster.nodes.get(&owner);
     let problem = node.map_or_else(
         || format!("node {owner} is no longer a member"),

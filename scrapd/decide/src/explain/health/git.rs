@@ -62,7 +62,9 @@ mod tests {
             world.wait(40 * 60_000);
             let TestCluster { cluster, observed, now, .. } = &world;
             let raft = RaftStatus::default();
-            let input = ViewInput { cluster, observed, held: &[], raft: &raft, now: *now };
+            let outlooks = &Default::default();
+            let input =
+                ViewInput { cluster, observed, held: &[], outlooks, raft: &raft, now: *now };
             let codes: Vec<_> = reasons(&input).iter().map(|it| it.code.to_string()).collect();
             assert_eq!(codes.join(" "), expected);
         }

@@ -8,6 +8,7 @@ use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
 
 use super::copies;
+use super::outlook::Outlooks;
 use crate::facts::freshness::behind_after;
 use crate::facts::observed::{Observed, TimerKey};
 use crate::leader::failover;
@@ -24,6 +25,8 @@ pub struct ViewInput<'a> {
     pub observed: &'a Observed,
     /// Blocked work of the leader, sorted by [`by_subject`]. Empty on other nodes.
     pub held: &'a [&'a Blocked],
+    /// The leader's forecasts for the grains of offline nodes. Empty on other nodes.
+    pub outlooks: &'a Outlooks,
     /// The voters and the leader.
     pub raft: &'a RaftStatus,
     /// Both clocks of this node.
@@ -122,6 +125,13 @@ impl<'a> ViewInput<'a> {
     #[must_use]
     pub fn blocked(&self, subject: Subject) -> Option<&Blocked> {
         self.all_blocked(subject).find(|waiting| !copies::lacks_only_nodes(self, waiting))
+    }
+
+    /// Returns an online node that has not reported to this leader yet. Its copies would seem to be missing.
+    #[must_use]
+    pub fn unreported_node(&self) -> Option<&'a Name> {
+        let mut online = self.cluster.online_nodes();
+        online.find(|node| !self.observed.has_full_report(node.id)).map(|node| &node.name)
     }
 
     /// Returns all blocked work on a subject. Stuck work comes first.

@@ -17,10 +17,18 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
             Finding::new(FindingCode::NotifierFailing, subjects("notifiers", [name]), text);
         Some(finding.since(record.status.failing_since))
     });
+    let unknown = all.iter().filter_map(|(name, (spec, _))| {
+        let grain = spec.grains.iter().find(|it| input.cluster.grain_named(it).is_none())?;
+        let text = format!("notifier {name} reports on {grain}, but there is no such grain");
+        let finding =
+            Finding::new(FindingCode::NotifierFailing, subjects("notifiers", [name]), text);
+        let hint = Some(format!("correct its `grains`: scrapctl edit notifier {name}"));
+        Some(Finding { hint, ..finding })
+    });
     let has_ping = all.iter().any(|(_, (spec, _))| spec.service == NotifierService::Ping);
     let no_ping = (!all.is_empty() && !has_ping).then(|| {
         let text = "no message is sent if all nodes lose their power or their internet; a monitor elsewhere can report this (`scrapctl notify add alive ping URL`)";
         about_cluster(FindingCode::NoPing, text.to_owned())
     });
-    failing.chain(no_ping).collect()
+    failing.chain(unknown).chain(no_ping).collect()
 }

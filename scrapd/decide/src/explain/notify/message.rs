@@ -1,94 +1,111 @@
-//! The texts of messages.
+//! Joins statements to a message: the services first, then what has happened, what to do, the time and a link.
 
 use std::cmp::Reverse;
 
-use scrap_schema::codes::{EventCode, Finding, FindingCode};
-use scrap_schema::event::{Event, Severity};
+use scrap_schema::codes::Finding;
+use scrap_schema::event::Severity;
 use scrap_schema::id::Name;
 use scrap_schema::kind::Notification;
+use scrap_schema::time::Timestamp;
 
+use super::line::Line;
 use crate::explain::health::{ViewInput, cluster_status};
+use crate::state::rules::join_first;
 
 /// Maximum sizes in bytes. Discord accepts 2,000 characters for title and text together.
 const TITLE_MAX: usize = 110;
-const SENTENCE_MAX: usize = 500;
-const TEXT_MAX: usize = 1_600;
+const SENTENCE_MAX: usize = 400;
+const DETAILS_MAX: usize = 800;
+const TEXT_MAX: usize = 1_350;
+/// Maximum number of names in a title.
+const NAMES_MAX: usize = 3;
 const DROPPED: &str = "Older messages were dropped, because the service did not accept them";
 
-/// One statement of a message.
-pub(super) struct Line {
-    severity: Severity,
-    sentence: String,
-    hint: Option<String>,
+/// What a message needs from the node that writes it.
+pub struct Origin<'a> {
+    /// The URL of the dashboard, which ends with a slash.
+    pub dashboard: String,
+    /// Formats a time in the zone of the node.
+    pub local_time: &'a dyn Fn(Timestamp) -> String,
 }
 
-impl Line {
-    pub(super) fn begun(problem: &Finding) -> Self {
-        let hint = problem.hint.clone().or_else(|| Some("scrapctl status".to_owned()));
-        Self {
-            severity: problem.severity.max(Severity::Warning),
-            sentence: problem.message.clone(),
-            hint,
-        }
-    }
-
-    pub(super) fn ended(input: &ViewInput<'_>, problem: &Finding) -> Self {
-        let is_down = [FindingCode::NodeDown, FindingCode::OwnerDown].contains(&problem.code);
-        let name = problem.subjects.first().and_then(|it| it.strip_prefix("nodes/")?.parse().ok());
-        match name.and_then(|name| input.cluster.node_named(&name)) {
-            Some(node) if is_down && node.liveness.is_online() => {
-                Self::info(format!("node {} is online again", node.name))
-            }
-            Some(_) | None => Self::info(format!("resolved: {}", headline(&problem.message))),
-        }
-    }
-
-    pub(super) fn event(event: &Event) -> Self {
-        let subject = event.subject.as_deref().unwrap_or_default();
-        let hint = event.code.as_ref().and_then(|code| code.hint(subject));
-        let is_failover = event.code == Some(EventCode::GrainFailedOver);
-        let sentence =
-            format!("{}{}", if is_failover { "failover of " } else { "" }, event.message);
-        Self { severity: event.severity, sentence, hint }
-    }
-
-    fn info(sentence: String) -> Self {
-        Self { severity: Severity::Info, sentence, hint: None }
-    }
-}
-
-/// Returns the message with these lines. Its title is the first of the most severe ones.
-pub(super) fn of(input: &ViewInput<'_>, mut lines: Vec<Line>) -> Notification {
-    lines.sort_by_key(|line| Reverse(line.severity));
+/// Returns the message with these lines. Its title is that of the most important ones.
+pub(super) fn of(input: &ViewInput<'_>, origin: &Origin<'_>, mut lines: Vec<Line>) -> Notification {
+    lines.sort_by_key(|it| (it.is_consequence, Reverse(it.rank), services(it).next().is_none()));
+    let has_cause = lines.iter().any(|it| !it.is_consequence);
+    let main = || lines.iter().filter(|it| !(has_cause && it.is_consequence));
+    let severity = main().map(|it| it.severity).max().unwrap_or(Severity::Info);
+    let (same, others): (Vec<_>, Vec<_>) =
+        main().partition(|it| lines.first().is_some_and(|first| first.title == it.title));
     let cluster = input.cluster.identity.as_ref().map_or("scrap", |it| it.name.as_str());
-    let (severity, first) =
-        lines.first().map_or((Severity::Info, ""), |it| (it.severity, &it.sentence));
-    let more = match lines.len() {
-        0 | 1 => String::new(),
-        count => format!(" (and {} more)", count.saturating_sub(1)),
+    let more = match others.iter().filter(|it| it.severity > Severity::Info).count() {
+        0 => String::new(),
+        count => format!(", and {count} more"),
     };
-    let title = format!("{}{more}", cut(&format!("{cluster}: {}", headline(first)), TITLE_MAX));
+    let title = format!("{}{more} ({cluster})", cut(&headline(&same), TITLE_MAX));
+
     let mut parts = Vec::new();
     for (place, line) in lines.iter().enumerate() {
-        let hint = line.hint.as_ref().map_or_else(String::new, |hint| format!("\nhint: {hint}"));
-        let part = format!("{}{hint}", cut(&line.sentence, SENTENCE_MAX));
-        if parts.iter().chain([&part]).map(|it| it.len().saturating_add(2)).sum::<usize>()
-            > TEXT_MAX
-        {
+        let part = paragraph(origin, line);
+        let size: usize = parts.iter().chain([&part]).map(|it| it.len().saturating_add(2)).sum();
+        if size > TEXT_MAX && place > 0 {
             let rest = lines.len().saturating_sub(place);
             parts.push(format!("and {rest} more\nhint: scrapctl status; scrapctl events"));
             break;
         }
         parts.push(part);
     }
-    let id = format!("{}-{}", input.now.wall.0, input.cluster.index);
-    Notification { id, at: input.now.wall, severity, title, text: parts.join("\n\n") }
+    let url = match same.iter().flat_map(|it| services(it)).collect::<Vec<_>>().as_slice() {
+        [only] => format!("{}grains/{only}", origin.dashboard),
+        _ => origin.dashboard.clone(),
+    };
+    let at = input.now.wall;
+    parts.push(format!("{}\n{url}", (origin.local_time)(at)));
+    let id = format!("{}-{}", at.0, input.cluster.index);
+    Notification { id, at, severity, title, text: parts.join("\n\n"), url: Some(url) }
 }
 
-/// Returns a sentence without its details.
-fn headline(sentence: &str) -> &str {
-    let start = sentence.split(';').next().unwrap_or_default();
-    start.split(" (").next().unwrap_or_default()
+fn services(line: &Line) -> impl Iterator<Item = &str> {
+    line.subjects.iter().filter_map(|it| it.strip_prefix("grains/"))
+}
+
+/// Returns the names of the services, or else of the other subjects, and the title that these lines share.
+fn headline(lines: &[&Line]) -> String {
+    let title = lines.first().map_or("", |it| &it.title);
+    let mut names: Vec<String> =
+        lines.iter().flat_map(|it| services(it)).map(str::to_owned).collect();
+    if names.is_empty() {
+        let subjects = lines.iter().flat_map(|it| &it.subjects);
+        let named = subjects.filter(|it| !it.starts_with("operations/"));
+        names.extend(named.map(|it| it.replacen("s/", " ", 1)));
+    }
+    names.dedup();
+    let list = join_first(&names, NAMES_MAX);
+    let is_predicate = ["may ", "cannot ", "would "].iter().any(|it| title.starts_with(it));
+    match (names.len(), title.strip_prefix("is ")) {
+        (0, _) => title.to_owned(),
+        (1, Some(_)) => format!("{list} {title}"),
+        (_, Some(rest)) => format!("{list} are {rest}"),
+        (_, None) if is_predicate => format!("{list} {title}"),
+        (_, None) => format!("{list}: {title}"),
+    }
+}
+
+fn paragraph(origin: &Origin<'_>, line: &Line) -> String {
+    let mut rows: Vec<String> = Vec::new();
+    for (place, detail) in line.details.iter().enumerate() {
+        let row = cut(&Timestamp::replace_in(detail, origin.local_time), SENTENCE_MAX);
+        if rows.iter().chain([&row]).map(String::len).sum::<usize>() > DETAILS_MAX {
+            rows.push(format!("and {} more", line.details.len().saturating_sub(place)));
+            break;
+        }
+        rows.push(row);
+    }
+    if rows.is_empty() {
+        rows.push(cut(&headline(&[line]), SENTENCE_MAX));
+    }
+    rows.extend(line.hint.iter().map(|hint| format!("hint: {}", cut(hint, SENTENCE_MAX))));
+    rows.join("\n")
 }
 
 /// Returns a text as one line of at most this many bytes. It can contain the output of a program.
@@ -116,33 +133,38 @@ pub(super) fn mention_dropped(message: &mut Notification, dropped: &Notification
 
 /// Returns the message of a voter that has no leader.
 #[must_use]
-pub fn without_majority(input: &ViewInput<'_>, me: &Name) -> Notification {
+pub fn without_majority(input: &ViewInput<'_>, origin: &Origin<'_>, me: &Name) -> Notification {
     let owner = input.cluster.node_named(me).map(|node| node.id);
     let stopped = input.cluster.grains.values().filter(|it| it.armed && it.should_run());
-    let stopped: Vec<&str> =
-        stopped.filter(|it| it.owner == owner).map(|it| it.name.as_str()).collect();
-    let own = match stopped.is_empty() {
-        true => String::new(),
-        false => format!(". It has stopped {}", stopped.join(", ")),
-    };
-    let sentence = format!(
-        "node {me} reaches no majority of the voters; unless the other nodes have one, all grains with automatic failover are down{own}"
+    let stopped: Vec<&Name> = stopped.filter(|it| it.owner == owner).map(|it| &it.name).collect();
+    let mut first = Line::new(
+        Severity::Critical,
+        Vec::new(),
+        format!("services may be down because {me} reaches too few nodes"),
     );
-    let first =
-        Line { severity: Severity::Critical, sentence, hint: Some("scrapctl status".to_owned()) };
+    first.details.push(format!(
+        "Node {me} reaches no majority of the voters. Unless the other nodes have one, all services with automatic failover are down."
+    ));
+    if !stopped.is_empty() {
+        first.details.push(format!("It has stopped {}.", join_first(&stopped, 20)));
+    }
     let reasons = cluster_status(input).reasons;
-    let critical = reasons.iter().filter(|it| it.severity == Severity::Critical).map(Line::begun);
-    of(input, [first].into_iter().chain(critical).collect())
+    let critical = reasons.iter().filter(|it| it.severity == Severity::Critical);
+    let others = critical.map(|it| Line { is_consequence: true, ..Line::begun(input, it) });
+    of(input, origin, [first].into_iter().chain(others).collect())
 }
 
 /// Returns the message with which this voter reports that it has a leader again.
 #[must_use]
-pub fn majority_is_back(input: &ViewInput<'_>, me: &Name) -> Notification {
-    of(input, vec![Line::info(format!("node {me} reaches a majority of the voters again"))])
+pub fn majority_is_back(input: &ViewInput<'_>, origin: &Origin<'_>, me: &Name) -> Notification {
+    let mut line = Line::new(Severity::Info, Vec::new(), "services can start again");
+    line.details.push(format!("Node {me} reaches a majority of the voters again."));
+    of(input, origin, vec![line])
 }
 
 /// Returns the message of `scrapctl notify test`.
 #[must_use]
-pub fn test_message(input: &ViewInput<'_>, me: &Name) -> Notification {
-    of(input, vec![Line::info(format!("test from node {me}"))])
+pub fn test_message(input: &ViewInput<'_>, origin: &Origin<'_>, me: &Name) -> Notification {
+    let line = Line::new(Severity::Info, Vec::new(), format!("test from node {me}"));
+    of(input, origin, vec![line])
 }

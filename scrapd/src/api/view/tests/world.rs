@@ -237,7 +237,8 @@ impl Fixture {
     /// Calls `f` with the input of views, as handlers do.
     pub(super) fn with_view_input<R>(&self, f: impl FnOnce(&ViewInput<'_>) -> R) -> R {
         let Self { cluster, observed, waiting, raft, now } = self;
-        f(&ViewInput { cluster, observed, held: &by_subject(waiting), raft, now: *now })
+        let outlooks = &Default::default();
+        f(&ViewInput { cluster, observed, held: &by_subject(waiting), outlooks, raft, now: *now })
     }
 
     pub(super) fn web(&self) -> &Grain {

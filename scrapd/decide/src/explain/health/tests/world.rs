@@ -138,7 +138,8 @@ impl Fixture {
     pub(super) fn with_view_input<R>(&self, f: impl FnOnce(&ViewInput<'_>) -> R) -> R {
         let TestCluster { cluster, observed, now, .. } = &self.state;
         let held = by_subject(&self.waiting);
-        f(&ViewInput { cluster, observed, held: &held, raft: &self.raft, now: *now })
+        let outlooks = &Default::default();
+        f(&ViewInput { cluster, observed, held: &held, outlooks, raft: &self.raft, now: *now })
     }
 
     /// Returns the state and the conditions of `web`.
