@@ -142,7 +142,7 @@ fn shared_fields(
         }
     }
     if let Some(why) = &status.cannot_write_volumes {
-        field("limit", &format!("it {}", clean(why)));
+        field("limit", &clean(why));
     }
     let usable = status.devices.iter().filter(|it| it.device.refused.is_none());
     let devices: Vec<_> = usable.map(|it| clean(&it.source)).collect();
