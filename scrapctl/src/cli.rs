@@ -72,7 +72,13 @@ pub(crate) fn parse(
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<ScrapctlArgs, clap::Error> {
     let words = familiar::translate(words.into_iter().map(Into::into).collect())?;
-    let (mut root, words) = (command(), help_as_option(words));
+    // `-h` keeps the list of all commands, because scripts read it.
+    let mut root = match words.as_slice() {
+        [_] => help::with_first_screen(command()),
+        [_, only] if only == "--help" => help::with_first_screen(command()),
+        _ => command(),
+    };
+    let words = help_as_option(words);
     let matches = root.try_get_matches_from_mut(&words);
     ScrapctlArgs::from_arg_matches(&matches.map_err(|it| help::with_examples(it, &root, &words))?)
 }
@@ -268,9 +274,9 @@ pub(crate) enum ScrapctlCommand {
     Console(GrainArgs),
     /// Connect ports of this machine to programs inside a grain
     Forward(ForwardArgs),
-    /// Copy a file or folder into a grain
+    /// Copy a file or directory into a grain
     Push(PushArgs),
-    /// Copy a file or folder out of a grain, a snapshot or an orphan
+    /// Copy a file or directory out of a grain, a snapshot or an orphan
     Pull(PullArgs),
     /// Show which nodes could run a grain, best first
     Place(PlaceArgs),
@@ -289,7 +295,7 @@ pub(crate) enum ScrapctlCommand {
     Snapshots(SnapshotsArgs),
     /// List the files in a snapshot or an orphan, or remove files of a grain
     Files(SnapshotFilesArgs),
-    /// Reset a grain's data to a snapshot; the current data are kept as a snapshot
+    /// Reset a grain's data to a snapshot; the current data is kept as a snapshot
     Restore(RestoreArgs),
     /// Create a new grain from the data of another one
     Clone(CloneArgs),
@@ -327,7 +333,7 @@ pub(crate) enum ScrapctlCommand {
     /// Create the proxy, which gives grains host names and HTTPS
     #[command(subcommand)]
     Proxy(ProxyCommand),
-    /// List the host names of grains, with their certificates and last answers
+    /// List the host names of grains, with their certificates and last responses
     Routes(ListArgs),
     /// Manage secrets, such as passwords and keys for grains
     #[command(subcommand)]
@@ -341,7 +347,7 @@ pub(crate) enum ScrapctlCommand {
     /// List, watch and cancel operations
     #[command(subcommand)]
     Op(OpCommand),
-    /// Manage orphans: diverged data that were kept instead of overwritten
+    /// Manage orphans: diverged data that was kept instead of overwritten
     #[command(subcommand)]
     Orphan(OrphanCommand),
     /// Open the dashboard in the browser, or print a link for a phone

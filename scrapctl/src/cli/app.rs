@@ -99,7 +99,7 @@ pub(crate) enum ImageCommand {
 /// The images that an update brings.
 #[derive(Debug, Args)]
 pub(crate) struct NewImagesArgs {
-    /// Change the tag; by default each service gets the present image of its tag
+    /// Change the tag; by default each service gets the current image of its tag
     #[arg(long, value_name = "TAG")]
     pub(crate) to: Option<String>,
     /// Only this service and those with the same image; can be repeated
@@ -125,7 +125,7 @@ pub(crate) struct UpdateArgs {
     /// Only list newer images
     #[arg(long, conflicts_with_all = ["to", "service", "file", "undo"])]
     pub(crate) check: bool,
-    /// Go back to the images and the data from before the last update; the newer data are kept as a snapshot
+    /// Go back to the images and the data from before the last update; the newer data is kept as a snapshot
     #[arg(long, conflicts_with_all = ["to", "service", "file"])]
     pub(crate) undo: bool,
     /// Do not ask for confirmation of --undo, or of the conversion of PostgreSQL to a new major version

@@ -14,7 +14,7 @@ pub(crate) struct AvailabilityArgs {
     /// List the outages of this grain
     #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Option<Name>,
-    /// A month in UTC, such as 2026-11, instead of the present one
+    /// A month in UTC, such as 2026-11, instead of the current one
     #[arg(long)]
     pub(crate) month: Option<Month>,
     #[command(flatten)]

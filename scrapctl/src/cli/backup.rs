@@ -46,14 +46,14 @@ pub(crate) struct TargetArgs {
 /// The `backup` commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// List the last backup of each grain, all backups of one grain, or a folder in a backup
+    /// List the last backup of each grain, all backups of one grain, or a directory in a backup
     #[command(alias = "list")]
     Ls(BackupLsArgs),
     /// Back up grains now; these backups are not pruned for 7 days, unless their policy sets `keep-last`
     Now(BackupNowArgs),
     /// Keep a backup until you delete it, by default the newest one
     Keep(BackupKeepArgs),
-    /// Restore a grain or some of its files; the current data are kept as a snapshot
+    /// Restore a grain or some of its files; the current data is kept as a snapshot
     Restore(BackupRestoreArgs),
     /// Restore the newest backups of grains into temporary copies, and run their health checks
     Test(BackupJobArgs),
@@ -95,7 +95,7 @@ pub(crate) struct BackupLsArgs {
     /// Name of the grain, which may have been removed
     #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Option<Name>,
-    /// Folder to list in its newest backup
+    /// Directory to list in its newest backup
     pub(crate) path: Option<String>,
     #[command(flatten)]
     pub(crate) choice: BackupChoice,
@@ -146,7 +146,7 @@ pub(crate) struct BackupRestoreArgs {
     /// Name of the grain; a removed one is created again
     #[arg(add = complete::name(names::GRAIN))]
     pub(crate) grain: Name,
-    /// Files or folders to put back into the running grain; by default all its data are replaced
+    /// Files or directories to put back into the running grain; by default all its data is replaced
     #[arg(value_name = "PATH")]
     pub(crate) paths: Vec<String>,
     #[command(flatten)]
@@ -157,7 +157,7 @@ pub(crate) struct BackupRestoreArgs {
     /// Start the new grain
     #[arg(long, requires = "new")]
     pub(crate) start: bool,
-    /// Copy the files into this folder of this machine instead
+    /// Copy the files into this directory of this machine instead
     #[arg(long, value_name = "DIR", requires = "paths")]
     pub(crate) to: Option<PathBuf>,
     /// Do not ask for confirmation

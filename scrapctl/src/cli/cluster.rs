@@ -66,7 +66,7 @@ pub(crate) enum NodeCommand {
 /// Arguments of `node logs`.
 #[derive(Debug, Args)]
 pub(crate) struct NodeLogsArgs {
-    /// Name of the node; by default the one that answers, which is this machine if it is a node
+    /// Name of the node; by default the one that responds, which is this machine if it is a node
     #[arg(add = complete::name(names::NODE))]
     pub(crate) node: Option<Name>,
     /// Keep printing new lines

@@ -5,23 +5,28 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 
 /// Commands that mean the same as one of ours.
-pub(super) const SAME: [(&str, &str); 8] = [
+pub(super) const SAME: [(&str, &str); 10] = [
     ("version", "--version"),
     ("nodes", "node ls"),
     ("images", "image ls"),
     ("networks", "network ls"),
     ("volumes", "volume ls"),
+    ("backups", "backup ls"),
+    ("dashboard", "ui"),
     ("stats", "top"),
     ("cluster list", "node ls"),
     ("compose ps", "ls"),
 ];
 
 /// Options that ask for what our command always does.
-pub(super) const IMPLIED: [(&str, char, &str); 2] =
-    [("scrapctl ls", 'a', "all"), ("scrapctl exec", 'i', "interactive")];
+pub(super) const IMPLIED: [(&str, char, &str); 3] = [
+    ("scrapctl ls", 'a', "all"),
+    ("scrapctl exec", 'i', "interactive"),
+    ("scrapctl compose check", 'f', "file"),
+];
 
 /// Commands whose arguments or effects differ from ours, with a hint.
-pub(super) const SIMILAR: [(&[&str], &str); 11] = [
+pub(super) const SIMILAR: [(&[&str], &str); 17] = [
     (
         &["run"],
         "`scrapctl launch --image IMAGE NAME -p PORT` runs an image. Write `--volume` for `-v`",
@@ -34,6 +39,27 @@ pub(super) const SIMILAR: [(&[&str], &str); 11] = [
     (
         &["down", "compose down"],
         "`scrapctl stop GRAIN` stops an application, and `scrapctl rm GRAIN` moves it to the trash with its data",
+    ),
+    (
+        &["compose logs"],
+        "`scrapctl logs GRAIN` prints the output of an application, with `--service NAME` of one service",
+    ),
+    (
+        &["compose exec"],
+        "`scrapctl exec GRAIN --service NAME -- PROGRAM` runs a program in a service",
+    ),
+    (
+        &["compose start", "compose stop", "compose restart"],
+        "leave out `compose`, as in `scrapctl restart GRAIN`, and add `--service NAME` for one service",
+    ),
+    (
+        &["compose config"],
+        "`scrapctl compose check compose.yaml` checks a project, and `scrapctl diff -f compose.yaml` shows what it would change",
+    ),
+    (&["compose pull"], PULL),
+    (
+        &["rollback"],
+        "`scrapctl update GRAIN --undo` undoes an update, and `scrapctl restore GRAIN SNAPSHOT` resets the data",
     ),
     (
         &["cp", "file"],
@@ -53,8 +79,33 @@ pub(super) const SIMILAR: [(&[&str], &str); 11] = [
     ),
 ];
 
+const PULL: &str = "`scrapctl update GRAIN` pulls newer images and runs them. `apply` and `launch` pull what they need";
+
+/// Our commands that have another purpose than a single name suggests, with a hint.
+const WITH_A_NAME: [(&str, &str); 2] =
+    [("pull", PULL), ("status", "`scrapctl info GRAIN` shows the state of one grain")];
+
 /// Replaces a familiar command at the beginning of a command line.
 pub(super) fn translate(mut words: Vec<OsString>) -> Result<Vec<OsString>, clap::Error> {
+    let unknown = |command: &str, hint: &str| {
+        let message = format!("there is no command `{command}`\n  tip: {hint}\n");
+        Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message))
+    };
+    // Docker expects the files before the command.
+    while let [_, compose, option, _, rest @ ..] = words.as_slice()
+        && compose == "compose"
+        && option == "-f"
+        && rest.iter().step_by(2).any(|word| word != "-f")
+    {
+        let file: Vec<_> = words.drain(2..4).collect();
+        words.extend(file);
+    }
+    if let [_, command, name] = words.as_slice()
+        && let Some(name) = name.to_str().filter(|it| !it.starts_with('-') && !it.contains(":/"))
+        && let Some((command, hint)) = WITH_A_NAME.iter().find(|it| command == it.0)
+    {
+        return unknown(&format!("{command} {name}"), hint);
+    }
     let begins = |command: &str| {
         command
             .split(' ')
@@ -63,8 +114,7 @@ pub(super) fn translate(mut words: Vec<OsString>) -> Result<Vec<OsString>, clap:
     };
     for (commands, hint) in SIMILAR {
         if let Some(command) = commands.iter().find(|command| begins(command)) {
-            let message = format!("there is no command `{command}`\n  tip: {hint}\n");
-            return Err(clap::Error::raw(ErrorKind::InvalidSubcommand, message));
+            return unknown(command, hint);
         }
     }
     if let Some((command, ours)) = SAME.into_iter().find(|(command, _)| begins(command)) {

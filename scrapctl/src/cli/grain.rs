@@ -123,7 +123,7 @@ pub(crate) struct LaunchArgs {
     /// Name under which the proxy serves a port; by default the only one of `--publish`, or 80; may be repeated
     #[arg(long, value_name = "NAME[:PORT]", value_parser = parse_host)]
     pub(crate) host: Vec<(HostName, Option<u16>)>,
-    /// Let these names answer to the internet, and not only to the local network
+    /// Make these names reachable from the internet, and not only from the local network
     #[arg(long, requires = "host")]
     pub(crate) public: bool,
     /// Policy for copies and failover
@@ -252,7 +252,7 @@ pub(crate) struct LogsArgs {
     /// Print no times on a terminal
     #[arg(short = 'T', long)]
     pub(crate) no_timestamps: bool,
-    /// Print only the lines of this service of an application; `--tail` counts those of all
+    /// Print only the lines of this service of an application
     #[arg(long, value_name = "NAME")]
     pub(crate) service: Option<String>,
 }
@@ -413,7 +413,7 @@ pub(crate) struct CloneArgs {
     pub(crate) grain: GrainArgs,
     /// Name of the new grain
     pub(crate) new: Name,
-    /// Name, id or time of the snapshot; by default the current data are used
+    /// Name, id or time of the snapshot; by default the current data is used
     #[arg(long, add = ArgValueCandidates::new(complete::snapshots))]
     pub(crate) snapshot: Option<String>,
     /// Environment variable to change in the new grain, such as its port; may be repeated

@@ -28,6 +28,37 @@ pub(super) const GROUPS: [(&str, &str); 8] = [
     ("Access and scripts", "login logout context token wait inventory api completion"),
 ];
 
+/// The commands on the first screen.
+pub(super) const FIRST: [(&str, &str); 14] = [
+    ("status", "Show whether everything works, and if not, why"),
+    ("ui", "Open the dashboard"),
+    ("apply", "Create or change an application: apply -f compose.yaml"),
+    ("ls", "List the grains: applications and containers"),
+    ("info", "Show one grain"),
+    ("logs", "Print its output"),
+    ("shell", "Open a shell in it"),
+    ("restart", "Restart it; also `start` and `stop`"),
+    ("update", "Give it newer images, and roll back if they fail"),
+    ("rm", "Move it to the trash"),
+    ("proxy", "Give applications host names and HTTPS"),
+    ("target", "Choose where backups go"),
+    ("backup", "List and restore backups"),
+    ("node", "Add and manage machines"),
+];
+
+/// Replaces the list of all commands by one that fits a screen.
+pub(super) fn with_first_screen(root: Command) -> Command {
+    let literal = *root.get_styles().get_literal();
+    let list =
+        FIRST.map(|(name, about)| format!("  {literal}{name:<9}{literal:#}{about}\n")).concat();
+    let all = root.get_subcommands().filter(|it| !it.is_hide_set()).count();
+    root.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{list}\n\
+         All {all} commands and the global options: scrapctl help\n\
+         The options of a command: scrapctl help COMMAND"
+    ))
+}
+
 /// Returns the definition of `scrapctl`.
 pub(crate) fn command() -> Command {
     let root = ScrapctlArgs::command().mut_subcommands(|command| complete(command, "scrapctl"));
@@ -89,8 +120,8 @@ fn complete(mut command: Command, parent: &str) -> Command {
         command = command.arg(yes.help("Has no effect: this command asks no question"));
     }
     for (_, short, long) in familiar::IMPLIED.into_iter().filter(|(name, ..)| *name == path) {
-        command = command
-            .arg(Arg::new(long).short(short).long(long).action(ArgAction::SetTrue).hide(true));
+        command =
+            command.arg(Arg::new(long).short(short).long(long).action(ArgAction::Count).hide(true));
     }
     let examples = examples(&path);
     if examples.is_empty() {

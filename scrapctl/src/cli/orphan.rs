@@ -26,7 +26,7 @@ pub(crate) enum OrphanCommand {
     Unmount(OrphanArgs),
     /// Create a new grain from an orphan, on the node of the orphan, which stays
     Fork(OrphanForkArgs),
-    /// Make an orphan the current data of its grain; the present data become an orphan
+    /// Make an orphan the current data of its grain; the current data becomes an orphan
     Promote(OrphanDecisionArgs),
     /// Delete an orphan permanently
     Discard(OrphanDecisionArgs),
@@ -43,9 +43,9 @@ pub(crate) enum OrphanCommand {
 pub(crate) struct OrphanCopyArgs {
     #[command(flatten)]
     pub(crate) orphan: OrphanArgs,
-    /// File or folder, as the grain sees it; by default all files
+    /// File or directory, as the grain sees it; by default all files
     pub(crate) path: Option<String>,
-    /// Leave out files and folders with this name, in which `*` stands for any characters; may be repeated
+    /// Leave out files and directories with this name, in which `*` stands for any characters; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) exclude: Vec<String>,
     /// Also copy the files of the common state, which the grain has deleted or renamed since

@@ -52,7 +52,7 @@ pub(crate) struct TemplateImportArgs {
     /// Description in one line
     #[arg(long, value_name = "TEXT")]
     pub(crate) description: Option<String>,
-    /// Processor architecture as `uname -m` prints it, if the archive does not show it; by default that of the node
+    /// CPU architecture as `uname -m` prints it, if the archive does not show it; by default that of the node
     #[arg(long)]
     pub(crate) arch: Option<String>,
 }
@@ -95,22 +95,22 @@ pub(crate) struct ForwardedPort {
 /// Arguments of `push`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "If the target is an existing folder, the copy gets its old name there. `DIR/.` copies only the \
+    after_help = "If the target is an existing directory, the copy gets its old name there. `DIR/.` copies only the \
                   content of DIR.\n\n\
-                  A folder keeps its modes, times, ACLs, extended attributes, hard links, holes and pipes. A single file \
-                  keeps its mode. In a container, the copy belongs to root. With the template `process`, `/` is the \
+                  A directory keeps its modes, times, ACLs, extended attributes, hard links, holes and pipes. A single file \
+                  keeps its mode. In a container, the copy belongs to root. With the `process` template, `/` is the \
                   data directory of the grain."
 )]
 pub(crate) struct PushArgs {
-    /// Local file or folder; `-` is stdin
+    /// Local file or directory; `-` is stdin
     pub(crate) file: PathBuf,
     /// Target, as `NAME:/path`
     #[arg(value_name = "GRAIN:PATH", value_parser = parse_grain_file)]
     pub(crate) to: GrainFile,
-    /// Keep the numeric owners and the setuid bits of a folder and its files
+    /// Keep the numeric owners and the setuid bits of a directory and its files
     #[arg(long)]
     pub(crate) keep_owners: bool,
-    /// FILE is a tar archive, as `pull` writes it to stdout: unpack it into the folder PATH, with its owners
+    /// FILE is a tar archive, as `pull` writes it to stdout: unpack it into the directory PATH, with its owners
     #[arg(long, conflicts_with = "keep_owners")]
     pub(crate) unpack: bool,
 }
@@ -118,12 +118,12 @@ pub(crate) struct PushArgs {
 /// Arguments of `pull`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "If the target is an existing folder, the copy gets its old name there. An existing file is replaced. \
+    after_help = "If the target is an existing directory, the copy gets its old name there. An existing file is replaced. \
                   The copy keeps modes, times, ACLs, extended attributes, hard links, holes and pipes, and for root also \
                   the owners. Programs lose setuid bits and capabilities.\n\n\
-                  On stdout, a folder is a tar archive, which keeps all of these: scrapctl pull NAME@14:00:/path - | \
+                  On stdout, a directory is a tar archive, which keeps all of these: scrapctl pull NAME@14:00:/path - | \
                   scrapctl push --unpack - NAME:/parent\n\n\
-                  With the template `process`, `/` is the data directory of the grain. From a snapshot or an orphan, \
+                  With the `process` template, `/` is the data directory of the grain. From a snapshot or an orphan, \
                   the grain does not have to run."
 )]
 pub(crate) struct PullArgs {
@@ -131,7 +131,7 @@ pub(crate) struct PullArgs {
     #[arg(value_name = "GRAIN[@SNAPSHOT]:PATH", value_parser = parse_pull_source,
           add = ArgValueCandidates::new(complete::paths))]
     pub(crate) from: PullSource,
-    /// Local file or folder; `-` is stdout
+    /// Local file or directory; `-` is stdout
     pub(crate) file: PathBuf,
     /// Fail if the local file exists, instead of replacing it
     #[arg(long)]
@@ -144,8 +144,8 @@ pub(crate) struct PullArgs {
 pub(crate) struct SnapshotFilesArgs {
     #[command(subcommand)]
     pub(crate) command: Option<FilesCommand>,
-    /// Folder, as `NAME@SNAPSHOT:/path`, or `ID:/path` for an orphan; the snapshot is a name, an id or a time such as
-    /// `14:00`
+    /// Directory, as `NAME@SNAPSHOT:/path`, or `ID:/path` for an orphan; the snapshot is a name, an id or a time
+    /// such as `14:00`
     #[arg(value_name = "GRAIN@SNAPSHOT:PATH", value_parser = parse_stored_file, required = true,
           add = ArgValueCandidates::new(complete::paths))]
     pub(crate) folder: Option<PullSource>,
@@ -156,7 +156,7 @@ pub(crate) struct SnapshotFilesArgs {
 /// The `files` commands.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum FilesCommand {
-    /// Remove a file or folder of a grain; an application does not have to run
+    /// Remove a file or directory of a grain; an application does not have to run
     #[command(alias = "remove")]
     Rm(FilesRmArgs),
 }
@@ -164,7 +164,7 @@ pub(crate) enum FilesCommand {
 /// Arguments of `files rm`.
 #[derive(Debug, Args)]
 pub(crate) struct FilesRmArgs {
-    /// The file or folder, as `NAME:/path`
+    /// The file or directory, as `NAME:/path`
     #[arg(value_name = "GRAIN:PATH", value_parser = parse_grain_file)]
     pub(crate) file: GrainFile,
     /// Do not ask for confirmation
@@ -175,15 +175,15 @@ pub(crate) struct FilesRmArgs {
 /// The source of `pull` or `files`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PullSource {
-    /// A file or folder of the running grain.
+    /// A file or directory of the running grain.
     Grain(GrainFile),
-    /// A file or folder of a snapshot.
+    /// A file or directory of a snapshot.
     Snapshot(SnapshotFile),
-    /// A file or folder of the orphan with this id.
+    /// A file or directory of the orphan with this id.
     Orphan { id: String, path: String },
 }
 
-/// A file or folder in a snapshot of a grain.
+/// A file or directory in a snapshot of a grain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
     /// The name, id or time of the snapshot.
@@ -192,7 +192,7 @@ pub(crate) struct SnapshotFile {
     pub(crate) file: GrainFile,
 }
 
-/// A file or folder inside a grain.
+/// A file or directory inside a grain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct GrainFile {
     /// The name of the grain.

@@ -42,6 +42,16 @@ fn write_help(command: &mut clap::Command, path: &str, text: &mut String) {
 }
 
 #[test]
+fn first_help_fits_a_screen_and_leads_to_all_commands() {
+    let help = |word| super::parse(["scrapctl", word]).unwrap_err().to_string();
+    let first = help("--help");
+    assert!(first.lines().count() < 24 && first.lines().all(|it| it.len() <= 80), "{first}");
+    assert!(first.contains(": scrapctl help\n"), "{first}");
+    assert!(help::FIRST.iter().all(|(name, _)| super::command().find_subcommand(name).is_some()));
+    assert!(["help", "-h"].into_iter().all(|word| help(word).contains("\n  rebalance ")));
+}
+
+#[test]
 fn every_command_is_in_one_group() {
     let mut grouped: Vec<_> = help::GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
     let root = super::command();
@@ -78,6 +88,8 @@ fn commands_of_docker_and_incus_work_or_name_ours() {
         ("cluster list", "node ls"),
         ("inspect web", "info web"),
         ("ps -a", "ls"),
+        ("compose check -f a -f b", "compose check a b"),
+        ("compose -f a -f b check", "compose check a b"),
         ("exec -it web ls -o json", "exec --tty web -- ls -o json"),
         ("launch --image a web -p 80 -e A=b", "launch --image a web --publish 80 --env A=b"),
         ("secret rm key --yes", "secret rm key"),
@@ -88,7 +100,19 @@ fn commands_of_docker_and_incus_work_or_name_ours() {
         );
     }
     assert_eq!(parse("version").unwrap_err().kind(), ErrorKind::DisplayVersion);
-    assert!(parse("run -d nginx").unwrap_err().to_string().contains("scrapctl launch --image"));
+    for (familiar, ours) in [
+        ("run -d nginx", "scrapctl launch --image"),
+        ("compose -f a up -d", "scrapctl apply -f"),
+        ("compose logs -f", "scrapctl logs"),
+        ("compose config", "scrapctl compose check"),
+        ("compose -f a -f b", "unexpected argument"),
+        ("pull nginx:1.29", "scrapctl update"),
+        ("pull web:/etc", "<FILE>"),
+        ("status web", "scrapctl info"),
+    ] {
+        let error = parse(familiar).unwrap_err().to_string();
+        assert!(error.contains(ours), "{familiar}: {error}");
+    }
     let wrong = parse("move web ben").unwrap_err().to_string();
     assert!(wrong.contains("scrapctl migrate web --to"), "{wrong}");
     assert!(!parse("man a b").unwrap_err().to_string().contains("for example"));

@@ -15,7 +15,7 @@ pub(crate) struct UiArgs {
     /// Port on this machine, such as for a tunnel of ssh; the default is any free one
     #[arg(long, value_name = "PORT")]
     pub(crate) port: Option<u16>,
-    /// Serve the page from this folder instead of the nodes, for work on the dashboard
+    /// Serve the page from this directory instead of the nodes, for work on the dashboard
     #[arg(long, value_name = "DIR")]
     pub(crate) files: Option<PathBuf>,
     /// Print a one-time link with a QR code for another device, such as a phone

@@ -27,7 +27,7 @@ pub(crate) enum VolumeCommand {
     Create(VolumeCreateArgs),
     /// Make an existing ZFS dataset a volume, without copying it
     Adopt(VolumeAdoptArgs),
-    /// Give an adopted dataset back, with its present files; deletes its copies on other nodes
+    /// Give an adopted dataset back, with its current files; deletes its copies on other nodes
     Release(VolumeReleaseArgs),
     /// Move volumes that no grain mounts to the trash for 7 days
     #[command(alias = "delete")]
@@ -101,7 +101,7 @@ pub(crate) struct VolumeReleaseArgs {
 /// A value of `launch --volume`.
 #[derive(Debug, Clone)]
 pub(crate) enum LaunchVolume {
-    /// A path of an image whose data stay in the grain.
+    /// A path of an image whose data stays in the grain.
     Own(String),
     /// A shared volume.
     Shared(VolumeMount),
@@ -117,7 +117,7 @@ pub(super) fn parse_volume(text: &str) -> Result<LaunchVolume, String> {
     };
     let path = inside.split(':').next().unwrap_or_default();
     Err(format!(
-        "a volume is not a folder of this machine\n  tip: `--volume {path}` keeps the data of an image in the grain, `--volume NAME:{path}` mounts a shared volume, and `--directory NAME:{path}` a directory that nodes offer (docs/volumes.md)"
+        "a volume is not a directory of this machine\n  tip: `--volume {path}` keeps the data of an image in the grain, `--volume NAME:{path}` mounts a shared volume, and `--directory NAME:{path}` a directory that nodes offer (docs/volumes.md)"
     ))
 }
 

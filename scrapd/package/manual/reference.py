@@ -57,7 +57,7 @@ def commands(programs: Path) -> Iterator[Generated]:
     for program in ("scrapctl", "scrapd"):
         blocks = []
         for words in subcommands(programs / program):
-            summary, _, text = output(programs / program, *words, "--help").partition("\n\n")
+            summary, _, text = output(programs / program, "help", *words).partition("\n\n")
             if words:
                 blocks.append(f"#{'#' * len(words)} {program} {' '.join(words)}")
                 text = re.sub(r"^Global options:\n(?:(?: .*)?\n)*", "", text, flags=re.MULTILINE)

@@ -71,10 +71,10 @@ pub enum DaemonCommand {
         /// The shell
         shell: clap_complete::Shell,
     },
-    /// Write the manual pages into a folder
+    /// Write the manual pages into a directory
     #[command(hide = true)]
     Man {
-        /// The folder
+        /// The directory
         dir: PathBuf,
     },
     /// Run `scrap-demo`, a demo cluster on this machine
@@ -152,7 +152,7 @@ pub struct StepOptions {
 /// The addresses of the first network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FirstAddresses {
-    /// A range for which no machine answers.
+    /// A range for which no machine responds.
     Auto,
     /// No network is created.
     None,
@@ -185,7 +185,7 @@ pub struct Init {
     #[arg(long, value_name = "PRESET")]
     pub timing_preset: Option<Preset>,
     /// Addresses for grains in the network of this machine, which your router does not assign: a range such as
-    /// 192.168.1.220-192.168.1.249, `auto` for one in which no machine answers, or `none`
+    /// 192.168.1.220-192.168.1.249, `auto` for one in which no machine responds, or `none`
     #[arg(long, value_name = "RANGE")]
     pub addresses: Option<FirstAddresses>,
     /// The steps around it
