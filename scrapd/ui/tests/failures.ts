@@ -28,7 +28,7 @@ scenario('page_explains_the_loss_of_its_node', async () => {
   await demo('kill', victim);
   await see(victim, page.getByRole('region', { name: 'Problems' }));
   await until('another node serves the page', async () => (await servingNode()) !== victim);
-  await see('lost', row('ledger', card('Grains')));
+  await see('down', row('ledger', card('Grains')));
   await checkAccessibility();
 }, OUTAGE);
 

@@ -8,7 +8,7 @@ import { api, body } from '../api/client';
 import { may } from '../api/roles';
 import type { Grain } from '../api/types';
 import { ManifestEditor } from '../create/editor';
-import { isLive, stateWord } from '../live/connection';
+import { isLive } from '../live/connection';
 import { volumes } from '../live/lists';
 import { useRead, useResource } from '../live/resource';
 import { ActionButton, openDialog } from '../parts/dialog';
@@ -20,7 +20,7 @@ import { manifestOf } from '../text/manifest';
 import { Log } from './log';
 import { ProxyNote, RouteLink } from './routes';
 import { SnapshotsAndBackups } from './snapshots';
-import { isOffline, isVolume, stateOf } from './status';
+import { isOffline, isVolume, shownState } from './status';
 import { Summary } from './summary';
 import { TerminalTab } from './terminal';
 import { usedSpace } from './volumes';
@@ -119,13 +119,13 @@ function Notes({ grain: { metadata, spec, status: { waiting, operation, updates 
 }
 
 function Content({ grain }: { grain: Grain }) {
-  const [{ name, id }, [tone, word], hasProgram] = [grain.metadata, stateOf(grain), !isVolume(grain)];
+  const [{ name, id }, [tone, word], hasProgram] = [grain.metadata, shownState(grain), !isVolume(grain)];
   const volume = useResource(volumes).data?.find((it) => it.metadata.id === id);
   const source = hasProgram ? grain : volume;
   const manifest = () => source && <ManifestEditor title="Manifest" text={manifestOf(source)} canEdit={may('apply')} />;
   return (
     <>
-      <Head title={name} badge={<Badge tone={tone}>{stateWord(word)}</Badge>}
+      <Head title={name} badge={<Badge tone={tone}>{word}</Badge>}
         facts={<HeadFacts grain={grain} />}>
         <Actions grain={grain} />
       </Head>

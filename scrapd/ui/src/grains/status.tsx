@@ -1,6 +1,7 @@
 // Describes the state of a grain.
 import type { Grain, Schemas, Stored } from '../api/types';
 import { needsAttention } from '../backups/status';
+import { asKnown, connection } from '../live/connection';
 import type { Tone } from '../parts/icon';
 import { Meter } from '../parts/layout';
 import { span } from '../text/format';
@@ -18,15 +19,21 @@ export function isVolume({ kind, spec }: Stored): boolean {
   return kind === 'Volume' || ('template' in spec && spec.template === 'VOLUME');
 }
 
-/** Returns the tone and the word of a state. The API calls a volume `stopped`, because it has no program. */
+/** Returns the tone of a state, and its word in `scrapctl`. The API calls a volume `stopped`: it has no program. */
 export function stateOf(it: Stored): [Tone, string] {
   const { state, conditions } = it.status;
-  if (state !== 'stopped' || !isVolume(it)) return [GRAIN_TONES[state], state];
-  return conditions.some(({ reason }) => reason === 'OwnerLost') ? ['warn', 'offline'] : ['ok', 'available'];
+  if (state !== 'stopped' || !isVolume(it)) return [GRAIN_TONES[state], state === 'lost' ? 'down' : state];
+  return conditions.some(({ reason }) => reason === 'OwnerLost') ? ['bad', 'offline'] : ['ok', 'available'];
+}
+
+export function shownState(it: Stored): [Tone, string] {
+  // A node without a leader stops its grains on purpose, and then reports them as unhealthy.
+  const isStoppedOnPurpose = connection.value.kind === 'no-leader' && it.status.state === 'unhealthy';
+  return isStoppedOnPurpose ? ['dim', 'unknown'] : asKnown(stateOf(it));
 }
 
 export function isOffline(it: Stored): boolean {
-  return ['lost', 'offline'].includes(stateOf(it)[1]);
+  return ['down', 'offline'].includes(stateOf(it)[1]);
 }
 
 export function budgetShare({ status: { downtime } }: Grain): number {

@@ -4,20 +4,19 @@ import { withQuery } from '../api/client';
 import { may } from '../api/roles';
 import type { Backup, Grain, Stored } from '../api/types';
 import { Calendar, Proof } from '../backups/status';
-import { stateWord } from '../live/connection';
 import { backups } from '../live/lists';
 import { useResource } from '../live/resource';
 import { State } from '../parts/icon';
 import { Table } from '../parts/table';
 import { LabelList, Name } from '../parts/text';
 import { budgetMonth, size, span } from '../text/format';
-import { Budget, stateOf } from './status';
+import { Budget, shownState } from './status';
 
 const CALENDAR_DAYS = 14;
 
 export function GrainState({ grain }: { grain: Stored }) {
-  const [[tone, word], { node }] = [stateOf(grain), grain.status];
-  return <State tone={tone}>{stateWord(word)}{node && <span class="dim wide"> on {node}</span>}</State>;
+  const [[tone, word], { node }] = [shownState(grain), grain.status];
+  return <State tone={tone}>{word}{node && <span class="dim wide"> on {node}</span>}</State>;
 }
 
 export function GrainTable({ rows, empty, isFull }: { rows: Grain[]; empty: ComponentChildren; isFull?: boolean }) {

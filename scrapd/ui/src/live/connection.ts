@@ -5,6 +5,7 @@ import { api, body, problemOf, send } from '../api/client';
 import { may } from '../api/roles';
 import { eventsOf, repeat } from '../api/streams';
 import type { Schemas } from '../api/types';
+import type { Tone } from '../parts/icon';
 import { refreshAll, setStale } from './resource';
 
 const POLL_MS = 5000;
@@ -89,7 +90,7 @@ export function watchCluster(): () => void {
   };
 }
 
-/** Returns the word for the state of a grain or a node, in the past tense while the present one is unknown. */
-export function stateWord(state: string): string {
-  return isLive.value ? state : `was ${state}`;
+/** Returns the state of a grain or a node to show: without a colour and in the past tense if it is outdated. */
+export function asKnown([tone, word]: [Tone, string]): [Tone, string] {
+  return isLive.value ? [tone, word] : ['dim', `was ${word}`];
 }

@@ -2,8 +2,8 @@
 import { AddNode } from '../actions/node';
 import { api, body } from '../api/client';
 import type { Node, Schemas } from '../api/types';
-import { isLive, stateWord } from '../live/connection';
-import { nodes, zoneOf } from '../live/lists';
+import { asKnown, isLive } from '../live/connection';
+import { cluster, nodes, zoneOf } from '../live/lists';
 import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { State, type Tone } from '../parts/icon';
@@ -12,16 +12,25 @@ import { Table } from '../parts/table';
 import { Name, Sentence } from '../parts/text';
 import { ago, bytesOf, count, size } from '../text/format';
 
-export const NODE_TONES: Record<Schemas['NodeState'], Tone> = {
-  online: 'ok', suspect: 'bad', fenced: 'bad', away: 'warn',
+/** The words are those of `scrapctl`. */
+const NODE_STATES: Record<Schemas['NodeState'], [Tone, string]> = {
+  online: ['ok', 'online'], suspect: ['warn', 'unresponsive'], fenced: ['bad', 'fenced'], away: ['warn', 'shut-down'],
 };
 const UNKNOWN = <span class="dim">–</span>;
 
-function NodeState({ node: { spec, status } }: { node: Node }) {
+export function nodeState({ metadata: { name }, status }: Node): [Tone, string] {
+  // Without a leader, no state changes. The node that serves the page still reports which nodes it cannot reach.
+  const isUnreachable = !isLive.value && cluster.reading.value.data?.findings
+    ?.some((it) => it.code === 'node-unreachable' && it.subjects.includes(`nodes/${name}`));
+  return isUnreachable ? ['bad', 'unreachable'] : asKnown(NODE_STATES[status.state]);
+}
+
+function NodeState({ node }: { node: Node }) {
+  const [{ spec, status }, [tone, word]] = [node, nodeState(node)];
   const limit = status.draining ? 'drained' : spec.cordoned && 'cordoned';
   const battery = status.battery && (status.battery.low ? 'battery low' : 'on battery');
-  const tone = status.state === 'online' && battery ? 'warn' : NODE_TONES[status.state];
-  return <State tone={tone}>{[stateWord(status.state), limit, battery].filter(Boolean).join(', ')}</State>;
+  const words = [word, limit, battery].filter(Boolean).join(', ');
+  return <State tone={tone === 'ok' && battery ? 'warn' : tone}>{words}</State>;
 }
 
 function Share({ used, total }: { used: number; total: number }) {

@@ -6,7 +6,6 @@ import { ManifestEditor } from '../create/editor';
 import { Log } from '../grains/log';
 import { GrainTable } from '../grains/table';
 import { VolumesCard } from '../grains/volumes';
-import { stateWord } from '../live/connection';
 import { grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { UsageCharts } from '../parts/charts';
@@ -19,7 +18,7 @@ import { ago, count, size, span } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { ChecksCard } from './checks';
 import { DisksCard } from './disks';
-import { NODE_TONES, Pool } from './list';
+import { nodeState, Pool } from './list';
 
 function Actions({ node: { metadata: { name }, spec, status } }: { node: Node }) {
   const switchButton = (verb: 'cordon' | 'uncordon' | 'undrain', text: string) => (
@@ -118,6 +117,7 @@ function Summary({ node }: { node: Node }) {
 
 function Content({ node }: { node: Node }) {
   const { metadata: { name, labels }, spec, status } = node;
+  const [tone, word] = nodeState(node);
   const facts = (
     <>
       <span>Role {status.role}, {status.raft}</span>
@@ -131,7 +131,7 @@ function Content({ node }: { node: Node }) {
   const manifest = () => <ManifestEditor title="Manifest" text={manifestOf(node)} canEdit={may('manageNodes')} />;
   return (
     <>
-      <Head title={name} badge={<Badge tone={NODE_TONES[status.state]}>{stateWord(status.state)}</Badge>} facts={facts}>
+      <Head title={name} badge={<Badge tone={tone}>{word}</Badge>} facts={facts}>
         <Actions node={node} />
       </Head>
       {[status.state === 'fenced' && FENCED, status.runtime, ...(status.network ?? [])].map((text) => text && (

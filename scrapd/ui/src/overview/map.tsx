@@ -2,6 +2,7 @@
 import type { Failure, Grain, GrainForecast, Node } from '../api/types';
 import { nodes, zoneOf } from '../live/lists';
 import { useResource } from '../live/resource';
+import { nodeState } from '../nodes/list';
 import { bytesOf, count, size } from '../text/format';
 
 const TILES = 7;
@@ -21,7 +22,8 @@ interface BoxProps {
   tiles: Tile[];
 }
 
-function NodeBox({ node: { metadata, status }, isGone, isBrief, tiles }: BoxProps) {
+function NodeBox({ node, isGone, isBrief, tiles }: BoxProps) {
+  const { metadata, status } = node;
   const [capacity, reserved] = [bytesOf(status.facts.memory), bytesOf(status.reserved.memory)];
   const added = tiles.filter((it) => it.kind === 'in').reduce((sum, it) => sum + it.memory, 0);
   const width = (bytes: number) => ({ width: `${(bytes / capacity) * 100}%` });
@@ -38,7 +40,7 @@ function NodeBox({ node: { metadata, status }, isGone, isBrief, tiles }: BoxProp
       <h3>
         <span class="name">{metadata.name}</span>
         {isGone && <span class="label plan">if gone</span>}
-        {status.state !== 'online' && <span class="label bad">{status.state}</span>}
+        {status.state !== 'online' && <span class="label bad">{nodeState(node)[1]}</span>}
       </h3>
       <div class="meter">
         {!isGone && reserved > 0 && <i style={width(reserved)} />}{added > 0 && <i class="plan" style={width(added)} />}
