@@ -6,13 +6,13 @@ import { ago, capital, day, highest } from '../text/format';
 
 export function backupProblem(status: BackupStatus): { word: string; why: string } | undefined {
   const { damage, failure, testFailure, overdue, warning, lastGood } = status;
-  if (damage) return { word: 'damaged', why: damage.what };
-  if (failure) return { word: 'failed', why: failure.error.what };
-  if (testFailure) return { word: 'test failed', why: testFailure.error.what };
+  if (damage) return { word: 'backup damaged', why: damage.what };
+  if (failure) return { word: 'backup failed', why: failure.error.what };
+  if (testFailure) return { word: 'restore test failed', why: testFailure.error.what };
   if (overdue) {
-    return { word: 'overdue', why: lastGood ? `the last good backup is from ${lastGood}` : 'there is no good backup' };
+    return { word: 'backup overdue', why: lastGood ? `the last good one is from ${lastGood}` : 'there is no good one' };
   }
-  return warning ? { word: 'incomplete', why: warning } : undefined;
+  return warning ? { word: 'backup incomplete', why: warning } : undefined;
 }
 
 export function needsAttention(status: BackupStatus): boolean {
@@ -30,13 +30,14 @@ export function onlyOnDiskOf(statuses: BackupStatus[]): string | undefined {
   return good.every((it) => it.onDiskOf) ? good[0]?.onDiskOf ?? undefined : undefined;
 }
 
-/** States when a restore was last tested, unless the backups have a problem. */
-export function Proof({ statuses }: { statuses: BackupStatus[] }) {
-  const [problem, proof] = [statuses.map(backupProblem).find(Boolean), newestProof(statuses)];
-  if (problem) return <State tone="warn">{problem.word}</State>;
-  if (onlyOnDiskOf(statuses)) return <State tone="warn">on a node's own disk</State>;
-  if (proof) return <State tone="ok">{ago(proof.at)}</State>;
-  return <State tone="dim">{statuses.some((it) => it.lastGood) ? 'not tested' : 'no backup'}</State>;
+/** Describes the backups of a grain on all targets in a few words. */
+export function BackupSummary({ statuses = [] }: { statuses?: BackupStatus[] }) {
+  const [problem, node] = [statuses.map(backupProblem).find(Boolean), onlyOnDiskOf(statuses)];
+  const last = highest(statuses.flatMap((it) => (it.onDiskOf ? [] : it.lastGood ?? [])), Date.parse);
+  if (problem) return <State tone="warn">{capital(problem.word)}{last && `, last good one ${ago(last)}`}</State>;
+  if (node) return <State tone="warn">Backup only on {node}'s own disk</State>;
+  if (!last) return <State tone="dim">No backup{statuses.length > 0 && ' yet'}</State>;
+  return <State tone="ok">Backed up {ago(last)}{newestProof(statuses) && ', restore tested'}</State>;
 }
 
 export function BackupState({ status }: { status: BackupStatus }) {

@@ -4,6 +4,7 @@ import { api, body, named } from '../api/client';
 import type { Target } from '../api/types';
 import { nodes, targets } from '../live/lists';
 import { useResource } from '../live/resource';
+import { nodeState } from '../nodes/list';
 import { ActionButton } from '../parts/dialog';
 import { State } from '../parts/icon';
 import { Secret, Sentence } from '../parts/text';
@@ -30,7 +31,11 @@ async function withPolicies(text: string): Promise<string> {
   return [`${text.trimEnd()}\n`, ...changed].join('---\n');
 }
 
-function TargetState({ target: { status } }: { target: Target }) {
+function TargetState({ target: { spec, status } }: { target: Target }) {
+  const node = useResource(nodes).data?.find((it) => it.metadata.name === spec.node);
+  if (node && node.status.state !== 'online') {
+    return <State tone="warn">No backups: its node {spec.node} is {nodeState(node)[1]}</State>;
+  }
   const { verifications = [], failure, failing, busy, job, disk, lastBackup, notices = [] } = status;
   const damage = verifications.find((it) => it.damage)?.damage;
   const error = damage ?? failure?.error ?? verifications.find((it) => it.failure)?.failure?.error;

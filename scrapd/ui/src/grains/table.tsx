@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { withQuery } from '../api/client';
 import { may } from '../api/roles';
 import type { Backup, Grain, Stored } from '../api/types';
-import { Calendar, Proof } from '../backups/status';
+import { BackupSummary, Calendar } from '../backups/status';
 import { backups } from '../live/lists';
 import { useResource } from '../live/resource';
 import { State } from '../parts/icon';
@@ -34,7 +34,7 @@ export function GrainTable({ rows, empty, isFull }: { rows: Grain[]; empty: Comp
       !!isFull && { head: 'Memory', class: 'wide num', cell: memory },
       { head: 'Copy age', class: 'wide num', cell: lag },
       !isFull && may('readBackups') && { head: `Backups, ${CALENDAR_DAYS} days`, class: 'wide', cell: calendar },
-      { head: 'Restore proven', cell: (it) => <Proof statuses={it.status.backups ?? []} /> },
+      { head: 'Backup', class: 'text', cell: (it) => <BackupSummary statuses={it.status.backups} /> },
       { head: `Down in ${budgetMonth()}`, class: 'wide', cell: (it) => <Budget grain={it} /> },
     ]} />
   );

@@ -1,13 +1,13 @@
 // The four answers of the overview.
 import { may } from '../api/roles';
 import type { Failure, Grain, Schemas, Stored } from '../api/types';
-import { needsAttention, newestProof, onlyOnDiskOf } from '../backups/status';
+import { backupProblem, needsAttention, newestProof, onlyOnDiskOf } from '../backups/status';
 import { budgetShare, budgetTone, isVolume } from '../grains/status';
 import { isLive } from '../live/connection';
 import { nodes, volumes, zoneOf } from '../live/lists';
 import type { Reading } from '../live/resource';
 import type { Answer } from '../parts/layout';
-import { count, highest, span, spanAtMost } from '../text/format';
+import { capital, count, highest, span, spanAtMost } from '../text/format';
 import { failureId, failureTone, OUTCOMES, stuckIn, worstOf } from './failures';
 
 const [NODE, ZONE] = ['If a node fails', 'If a zone fails'];
@@ -70,9 +70,10 @@ function backupAnswer(all: Stored[]): Answer {
   const without = all.filter((it) => !statusesOf(it).some((status) => status.lastGood)).length;
   const proven = all.filter((it) => newestProof(statusesOf(it)) && !statusesOf(it).some(needsAttention)).length;
   const title = `${proven} of ${all.length} proven`;
-  if (troubled[0]) {
+  const problem = troubled.flatMap(statusesOf).map(backupProblem).find(Boolean);
+  if (troubled[0] && problem) {
     const detail = `Problems in ${troubled.length > 1 ? count(troubled.length, one, many) : troubled[0].metadata.name}`;
-    return { ...answer, tone: 'warn', title, detail };
+    return { ...answer, tone: 'warn', title: capital(problem.word), detail };
   }
   if (without === all.length) return { ...answer, tone: 'warn', title: 'None', detail: `No ${one} has a backup` };
   if (without > 0) {
