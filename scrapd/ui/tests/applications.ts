@@ -174,3 +174,17 @@ scenario('compose_form_shows_errors_in_their_files_and_pins_the_images', async (
   assert((await read<Schemas['SecretView'][]>('/v1/secrets')).some((it) => it.name === app.secret));
   await page.unrouteAll();
 }, /status of 400 .*prepare/);
+
+scenario('compose_form_uses_its_name_and_no_other', async () => {
+  await pretendContainers(digestOf('c'));
+  await open('new/compose');
+  await field('Name').fill('shop-test');
+  await field('Content of compose.yaml').fill('name: shop\nservices:\n  web:\n    image: localhost:5000/nginx\n');
+  await click('Review');
+  await see('Create grain shop-test', dialog());
+  await click('Cancel', dialog());
+  await field('Content of .env').fill('COMPOSE_PROJECT_NAME=shop');
+  await click('Review');
+  await see('The files name the project shop,', page.getByRole('alert'));
+  await page.unrouteAll();
+});

@@ -1,7 +1,7 @@
 // Shows what manifests would change, and applies them.
 import { Action, done, type Outcome } from '../actions/action';
 import { pinImages, withArchitecture } from '../actions/images';
-import { api, body, putSecret, send, withQuery } from '../api/client';
+import { api, ApiError, body, putSecret, send, withQuery } from '../api/client';
 import type { GrainManifest, Schemas } from '../api/types';
 import { openDialog } from '../parts/dialog';
 import { Check } from '../parts/layout';
@@ -75,6 +75,12 @@ async function lackOfRoom(grain: GrainManifest): Promise<string[]> {
 /** Asks the cluster what a text would change, and opens the dialog that applies it. Throws if the text has errors. */
 export async function review(source: Schemas['PrepareBody'], command: string, onApplied: (grain?: string) => void) {
   const { manifests, secret, notices } = await body(api.POST('/v1/apply/prepare', { body: source }));
+  const other = source.name && (manifests as GrainManifest[]).find((it) => it.metadata.name !== source.name);
+  if (other) {
+    const detail = `the files name the project ${other.metadata.name}, and the form names it ${source.name ?? ''}`;
+    const hint = 'use this name, or remove `COMPOSE_PROJECT_NAME` from `.env` and `name` from the compose files';
+    throw new ApiError({ status: 0, detail, hint });
+  }
   const services = manifests.flatMap((it) => Object.values(appOf(it)?.services ?? {}));
   const planned = await withApps(manifests, withArchitecture);
   const preview = await apply(services.length > 0 ? planned : source.text, { dryRun: true });

@@ -35,7 +35,12 @@ function fill(project?: Project): void {
 function overrideFile(): Record<string, string> {
   const limits = { memory: memory.value || undefined, disk: disk.value || undefined };
   const settings = { policy: policy.value || undefined, resources: (limits.memory ?? limits.disk) && limits };
-  return settings.policy ?? settings.resources ? { [OVERRIDE]: yaml({ 'x-scrap': settings }) } : {};
+  const file = {
+    // The name of the directory counts only for a project without a name.
+    name: (/^name *:/m.test(draft.value.get(MAIN) ?? '') && name.value) || undefined,
+    'x-scrap': (settings.policy ?? settings.resources) && settings,
+  };
+  return file.name ?? file['x-scrap'] ? { [OVERRIDE]: yaml(file) } : {};
 }
 
 function Settings() {
