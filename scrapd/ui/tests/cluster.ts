@@ -3,12 +3,13 @@ import { type ChildProcess, execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
-import { tmpdir } from 'node:os';
+import { tmpdir, userInfo } from 'node:os';
 import { join, resolve } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import type { Grain } from '../src/api/types';
+import type { ObjectView } from '../src/text/manifest';
 
 export const NODES = ['ada', 'ben', 'cleo'];
 export const WAIT_LIMIT_MS = 60_000;
@@ -85,6 +86,27 @@ export async function startBackupServer(): Promise<string> {
   children.push(spawn('rclone', args, { stdio: 'ignore' }));
   await until('the server for backups listens', () => fetch(`http://127.0.0.1:${port}/`));
   return `rest:http://127.0.0.1:${port}/scrap`;
+}
+
+/** Starts an sftp server that accepts the key `client`, and has the key `host`. Returns its location. */
+export async function startSftpServer(): Promise<string> {
+  const [port, { username, uid }] = [await freePortBase(), userInfo()];
+  if (uid === 0) mkdirSync('/run/sshd', { recursive: true });
+  await shell("for it in client host; do ssh-keygen -q -t ed25519 -N '' -f $it; done");
+  const options = [
+    `ListenAddress 127.0.0.1:${port}`, `HostKey ${folder}/host`, `AuthorizedKeysFile ${folder}/client.pub`,
+    'AuthenticationMethods publickey', 'StrictModes no', 'PidFile none', 'Subsystem sftp internal-sftp',
+  ];
+  const args = ['-D', '-f', '/dev/null', ...options.flatMap((it) => ['-o', it])];
+  children.push(spawn('/usr/sbin/sshd', args, { stdio: 'ignore' }));
+  await until('the sftp server listens', () => shell(`ssh-keyscan -t ed25519 -p ${port} 127.0.0.1 | grep .`));
+  return `//${username}@127.0.0.1:${port}/${folder}/sftp`;
+}
+
+/** Returns what a user has chosen about some objects: their names, labels and specs. */
+export async function settingsOf(...paths: string[]): Promise<object[]> {
+  const all = await Promise.all(paths.map((it) => read<ObjectView | ObjectView[]>(`/v1/${it}`)));
+  return all.flat().map(({ metadata: { name, labels }, spec }) => ({ name, labels, spec }));
 }
 
 /** Starts `scrapctl ui`, and returns the link that it prints. */

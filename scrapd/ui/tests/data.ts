@@ -115,7 +115,7 @@ scenario('target_is_verified_and_shows_the_recovery_key', async () => {
 
 scenario('new_target_gets_backups_and_warns_of_its_disk_and_of_having_no_policy', async () => {
   const policies = await read<Schemas['PolicyView'][]>('/v1/policies');
-  await click('New target');
+  await click('Write a manifest');
   const example = await field('Manifest in YAML').inputValue();
   await field('Manifest in YAML').fill(example.replace('/mnt/backup/scrap', `${folder}/usb`));
   await click('Review');

@@ -44,7 +44,7 @@ scenario('empty_cluster_shows_the_next_step', async () => {
 scenario('editor_creates_a_backup_target_and_a_policy', async () => {
   await click('Show backups');
   await click('Targets');
-  await click('New target');
+  await click('Write a manifest');
   await field('Manifest in YAML').fill(targetAndPolicy(await startBackupServer()));
   await click('Review');
   await see('Create target disk', dialog());

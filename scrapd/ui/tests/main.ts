@@ -3,6 +3,7 @@ import './first-steps';
 import './overview';
 import './grains';
 import './data';
+import './targets';
 import './applications';
 import './catalogue';
 import './routes';

@@ -60,6 +60,11 @@ export async function putSecret(name: string, value: string): Promise<void> {
   await send(new Request(`/v1/secrets/${name}`, { method: 'PUT', body: value, headers }));
 }
 
+/** Returns a name for a new secret. Its random end keeps it from replacing another one. */
+export function newSecretName(purpose: string): string {
+  return `${purpose.slice(0, 40).replace(/-+$/, '')}-${crypto.randomUUID().slice(-12)}`;
+}
+
 /** Returns a path with a query. Parameters without a value are left out. */
 export function withQuery(path: string, query: Record<string, string | number | boolean | undefined>): string {
   const pairs = Object.entries(query).flatMap(([key, value]) =>

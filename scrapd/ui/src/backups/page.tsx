@@ -10,6 +10,7 @@ import { Card, Head, Loaded, Tabs } from '../parts/layout';
 import { Table } from '../parts/table';
 import { ago, count, dayAndClock } from '../text/format';
 import { BackupList } from './list';
+import { NewTarget } from './new-target';
 import { BackupState, Calendar, needsAttention } from './status';
 import { Targets } from './targets';
 
@@ -65,6 +66,9 @@ export function BackupsPage() {
   return (
     <>
       <Head title="Backups">
+        {all.data?.length === 0 && (
+          <ActionButton needs="manageTargets" kind="main" dialog={<NewTarget />}>Set up backups…</ActionButton>
+        )}
         {may('backUp') && all.data?.some((it) => it.status.next) && (
           <>
             <ActionButton needs="backUp" dialog={<BackUp test />}>Test all…</ActionButton>

@@ -12,6 +12,7 @@ import { Objects } from '../settings/objects';
 import { scrapctl } from '../text/command';
 import { ago, count } from '../text/format';
 import { manifestOf } from '../text/manifest';
+import { KEEP_THE_KEY, NewTarget, policiesWith } from './new-target';
 
 function placeOf({ spec: { restic, zfs, removable } }: Target): string {
   if (restic) return `restic: ${restic.repository}`;
@@ -24,11 +25,7 @@ async function withPolicies(text: string): Promise<string> {
   const manifests = (await body(api.POST('/v1/apply/prepare', { body: { text } }))).manifests as Target[];
   const names = manifests.filter((it) => it.kind === 'BackupTarget' && !it.spec.readOnly).map((it) => it.metadata.name);
   if (names.length === 0 || manifests.some((it) => it.kind === 'Policy')) return text;
-  const changed = (await body(api.GET('/v1/policies'))).map((policy) => {
-    const backup = { ...policy.spec.backup, targets: [...new Set([...policy.spec.backup?.targets ?? [], ...names])] };
-    return manifestOf({ ...policy, spec: { ...policy.spec, backup } });
-  });
-  return [`${text.trimEnd()}\n`, ...changed].join('---\n');
+  return [`${text.trimEnd()}\n`, ...(await policiesWith(names)).map(manifestOf)].join('---\n');
 }
 
 function TargetState({ target: { spec, status } }: { target: Target }) {
@@ -70,7 +67,7 @@ function RecoveryKey() {
   };
   return (
     <Action title="Recovery key" button="Show the key" command={scrapctl('backup', 'key')} run={run}>
-      <p>Keep this key outside of the cluster. Without it, nothing can be restored after all nodes are lost.</p>
+      <p>{KEEP_THE_KEY}</p>
     </Action>
   );
 }
@@ -86,10 +83,10 @@ export function Targets() {
     <ActionButton needs="verifyTarget" kind="small" about={name} dialog={<Verify name={name} />}>Verify…</ActionButton>
   );
   return (
-    <Objects kind="target" from={all} buttons={verify} complete={withPolicies}
+    <Objects kind="target" from={all} buttons={verify} complete={withPolicies} form={<NewTarget />}
       example={{ restic: { repository: '/mnt/backup/scrap' }, node }}
       aside={<ActionButton needs="readRecoveryKey" dialog={<RecoveryKey />}>Recovery key…</ActionButton>}
-      remark="Write the recovery key down. Without it, no backup can be restored after all nodes are lost."
+      remark={KEEP_THE_KEY}
       columns={[
         { head: 'Place', class: 'wide text', cell: (it) => <bdi>{placeOf(it)}</bdi> },
         { head: 'Backups', class: 'wide num', cell: (it) => it.status.backups },

@@ -1,7 +1,7 @@
 // The form for an application from one image.
 import { useSignal } from '@preact/signals';
 import { architecturesOf, pinImages } from '../actions/images';
-import { putSecret } from '../api/client';
+import { newSecretName, putSecret } from '../api/client';
 import type { GrainManifest, Labels, Schemas } from '../api/types';
 import { nodes } from '../live/lists';
 import { useResource } from '../live/resource';
@@ -37,7 +37,7 @@ async function completed(manifest: GrainManifest, variables: Labels, report: (pr
   if (!manifest.spec.app) return manifest;
   const app = await pinImages(manifest.spec.app, report);
   if (Object.keys(variables).length > 0) {
-    app.secret = `${manifest.metadata.name.slice(0, 40).replace(/-+$/, '')}-${crypto.randomUUID().slice(-12)}`;
+    app.secret = newSecretName(manifest.metadata.name);
     await putSecret(app.secret, JSON.stringify({ variables }));
   }
   return { ...manifest, spec: { ...manifest.spec, app } };

@@ -25,6 +25,8 @@ interface Props<T> {
   columns: Column<T>[];
   /** The spec with which a new object begins. */
   example: object;
+  /** The dialog that creates the usual objects without a manifest. */
+  form?: ComponentChildren;
   /** Adds further manifests to that of a new object. */
   complete?: (text: string) => Promise<string>;
   buttons?: (object: T) => ComponentChildren;
@@ -43,7 +45,7 @@ function RemoveObject({ kind, name }: { kind: keyof typeof KINDS; name: string }
 }
 
 export function Objects<T extends ObjectView>(props: Props<T>) {
-  const { kind, from, columns, example, complete, buttons, aside, remark } = props;
+  const { kind, from, columns, example, form, complete, buttons, aside, remark } = props;
   const { plural, manifestKind, needs } = KINDS[kind];
   const { path, query, route } = useLocation();
   const edited = query.new
@@ -64,9 +66,14 @@ export function Objects<T extends ObjectView>(props: Props<T>) {
         dialog={<RemoveObject kind={kind} name={it.metadata.name} />}>Remove…</ActionButton>
     </>
   );
+  const create = may(needs) && (
+    <>
+      <a class="btn" href={withQuery(path, { new: true })}>{form ? 'Write a manifest' : `New ${kind}`}</a>
+      {form && <ActionButton needs={needs} kind="main" dialog={form}>New {kind}…</ActionButton>}
+    </>
+  );
   return (
-    <Card title={capital(plural)}
-      aside={<>{aside}{may(needs) && <a class="btn" href={withQuery(path, { new: true })}>New {kind}</a>}</>}>
+    <Card title={capital(plural)} aside={<>{aside}{create}</>}>
       <Loaded from={from}>
         {(rows) => (
           <Table rows={rows} id={(it) => it.metadata.name} empty={`There are no ${plural}.`}

@@ -17,6 +17,11 @@ export function scrapctl(...args: Argument[]): string {
   return ['scrapctl', ...wordsOf(args)].join(' ');
 }
 
+/** Joins commands, so that each one runs only after the success of the previous one. */
+export function inSequence(...commands: (string | false | undefined)[]): string {
+  return commands.filter(Boolean).join(' && ');
+}
+
 /** Returns an option with its value, or nothing without a value. */
 export function option(name: string, value: string | null | undefined): Argument {
   return value ? [name, value] : undefined;

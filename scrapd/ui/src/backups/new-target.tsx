@@ -1,0 +1,153 @@
+// The form for a backup target. It creates the same objects as `scrapctl target create`.
+import { useSignal } from '@preact/signals';
+import { useMemo } from 'preact/hooks';
+import { Action, type Outcome } from '../actions/action';
+import { api, ApiError, body, named, newSecretName, putSecret } from '../api/client';
+import { pause } from '../api/streams';
+import type { Schemas, Target } from '../api/types';
+import { nodes } from '../live/lists';
+import { useResource } from '../live/resource';
+import { NameField, Segments, SelectField, TextField } from '../parts/fields';
+import { Check } from '../parts/layout';
+import { Secret, Sentence } from '../parts/text';
+import { inSequence, option, scrapctl } from '../text/command';
+import { capital, count } from '../text/format';
+
+type Report = (progress: string) => void;
+
+const POLL_MS = 500;
+export const KEEP_THE_KEY =
+  'Keep the recovery key outside of the cluster. Without it, nothing can be restored after all nodes are lost.';
+
+const KINDS = {
+  disk: {
+    label: 'Directory', prefix: '', pattern: '/.+', help: 'On the mounted disk, such as /mnt/backup/scrap',
+  },
+  sftp: {
+    label: 'Location', prefix: 'sftp:', pattern: '\\S+@\\S+:.+',
+    help: 'USER@HOST:/PATH, or //USER@HOST:PORT//PATH with another port',
+  },
+  s3: { label: 'Bucket', prefix: 's3:', pattern: 'https://\\S+/\\S+', help: 'https://HOST/BUCKET' },
+};
+
+/** Returns all policies, each with these targets in addition to its own. */
+export async function policiesWith(targets: string[]) {
+  return (await body(api.GET('/v1/policies'))).map(({ metadata: { name, labels, annotations }, spec }) => ({
+    apiVersion: 'scrap/v1' as const,
+    kind: 'Policy' as const,
+    metadata: { name, labels, annotations },
+    spec: { ...spec, backup: { ...spec.backup, targets: [...new Set([...spec.backup?.targets ?? [], ...targets])] } },
+  }));
+}
+
+async function untilIdle(name: string, report: Report): Promise<Target['status']> {
+  for (;;) {
+    const { status } = await body(api.GET('/v1/targets/{name}', named(name)));
+    if (!status.busy) return status;
+    if (status.job) report(capital(status.job));
+    await pause(POLL_MS);
+  }
+}
+
+/** Creates a target and its repository. Removes the target again if this fails, so that the form can be corrected. */
+async function createTested(name: string, spec: Schemas['TargetSpec'], report: Report): Promise<void> {
+  if ((await body(api.GET('/v1/targets'))).some((it) => it.metadata.name === name)) {
+    throw new ApiError({ status: 0, detail: `target ${name} exists already`, hint: 'choose another name' });
+  }
+  report('Testing the target');
+  await api.POST('/v1/apply', { body: [{ apiVersion: 'scrap/v1', kind: 'BackupTarget', metadata: { name }, spec }] });
+  const { failure } = await untilIdle(name, () => undefined);
+  if (!failure) return;
+  await api.DELETE('/v1/targets/{name}', { params: { path: { name }, query: { force: true } } });
+  // The commands in the hint need the target.
+  const hint = failure.error.hint?.split('. ').filter((it) => !it.includes('scrapctl')).join('. ');
+  const errors = [{ pointer: '', detail: failure.error.what }];
+  throw new ApiError({ status: 0, detail: 'the target does not work, so it is not saved', errors, hint });
+}
+
+async function backUpAll(name: string, report: Report): Promise<Outcome> {
+  await api.POST('/v1/apply', { body: await policiesWith([name]) });
+  report('Making the first backups');
+  const { backups, failing, failure, notices = [] } = await untilIdle(name, report);
+  const untested = (await body(api.GET('/v1/backups')))
+    .filter(({ status }) => status.target === name && status.testFailure).map((it) => it.status.grain);
+  const warnings = [
+    failing.length > 0 && `the backups of ${failing.join(', ')} have failed`,
+    untested.length > 0 && `the restore tests of ${untested.join(', ')} have failed`,
+    failure?.error.what,
+    ...notices.map((it) => it.message),
+  ];
+  const { key } = await body(api.GET('/v1/recovery-key'));
+  const content = (
+    <div class="fields">
+      <ul class="checks">
+        <Check tone="ok" title={`Target ${name} is saved, with ${count(backups, 'backup')}`} />
+        {warnings.map((it) => it && <Check key={it} tone="warn" title={<Sentence text={it} />} />)}
+      </ul>
+      <p><b>{KEEP_THE_KEY}</b> Also keep the location of the target, and its login.</p>
+      <Secret label="recovery key" text={key} />
+    </div>
+  );
+  return { content };
+}
+
+export function NewTarget() {
+  const [kind, name, place] = [useSignal<keyof typeof KINDS>('disk'), useSignal(''), useSignal('')];
+  const [chosenNode, user, key, hostKey] = [useSignal(''), useSignal(''), useSignal(''), useSignal('')];
+  const nodeNames = (useResource(nodes).data ?? [])
+    .filter(({ status }) => status.role !== 'witness' && status.state === 'online').map((it) => it.metadata.name);
+  const secret = useMemo(() => newSecretName('target'), []);
+  const { prefix, ...placeField } = KINDS[kind.value];
+  const [isDisk, isSftp, isS3] = [kind.value === 'disk', kind.value === 'sftp', kind.value === 's3'];
+
+  const repository = prefix + place.value.trim().replace(/^(sftp|s3):/, '');
+  const node = isDisk ? chosenNode.value : undefined;
+  const ssh = isSftp ? { key: secret, hostKey: hostKey.value.trim() } : undefined;
+  const credentials = isS3 ? { user: user.value.trim(), secret } : undefined;
+  const command = inSequence(
+    !isDisk && scrapctl('secret', 'set', secret, isSftp && '--whole'),
+    scrapctl(
+      'target', 'create', name.value, repository, option('--node', node),
+      ssh && ['--ssh-key', secret, option('--host-key', ssh.hostKey)],
+      credentials && [option('--user', credentials.user), '--secret', secret],
+    ),
+  );
+  const run = async (report: Report) => {
+    // ssh rejects a key without its final newline.
+    if (!isDisk) await putSecret(secret, key.value.trim() + (isSftp ? '\n' : ''));
+    await createTested(name.value, { restic: { repository, credentials }, node, ssh }, report)
+      .catch(async (error: unknown) => {
+        if (!isDisk) await api.DELETE('/v1/secrets/{name}', named(secret)).catch(() => undefined);
+        throw error;
+      });
+    return backUpAll(name.value, report);
+  };
+  const choose = (it: keyof typeof KINDS) => ([kind.value, place.value, key.value] = [it, '', '']);
+  return (
+    <Action title="New backup target" button="Test and back up" command={command} run={run} isReady={node !== ''}>
+      <Segments label="Kind" value={kind.value} onChange={choose}
+        choices={[['disk', 'USB disk'], ['sftp', 'sftp server'], ['s3', 'S3']]} />
+      <NameField value={name} />
+      {isDisk && (
+        <SelectField label="Node" value={chosenNode} choices={[['', 'Choose one'], ...nodeNames]}
+          help="The machine on which the disk is mounted" />
+      )}
+      <TextField {...placeField} value={place} required />
+      {isSftp && (
+        <>
+          <TextField label="Private key" value={key} rows={3} required
+            help="Without a passphrase. Its public key must be in authorized_keys on the server" />
+          <TextField label="Host key" value={hostKey} rows={2} required
+            help="The line in /etc/ssh/ssh_host_ed25519_key.pub on the server" />
+        </>
+      )}
+      {isS3 && (
+        <div class="row">
+          <TextField label="Access key ID" value={user} required />
+          <TextField label="Secret access key" value={key} type="password" required />
+        </div>
+      )}
+      <p>All policies get this target. Everything is backed up now, and then on their schedule, by default nightly.</p>
+    </Action>
+  );
+}

@@ -1,0 +1,77 @@
+// The form for backup targets creates the same objects as the command that it shows.
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import type { Schemas, Target } from '../src/api/types';
+import {
+  checkAccessibility, click, confirm, dialog, field, open, page, scenario, see, shownCommand,
+} from './browser';
+import { apply, folder, read, scrapctl, settingsOf, shell, startSftpServer } from './cluster';
+
+async function fillForm(kind: string, values: Record<string, string>): Promise<void> {
+  await open('backups/targets');
+  await click('New target');
+  await click(kind, dialog());
+  for (const [label, value] of Object.entries({ Name: 'extra', ...values })) await field(label).fill(value);
+}
+
+/** Submits the form, and then runs its command in the same initial state. `secret` is the input of the command. */
+async function compareWithCommand(result: RegExp, secret = '/dev/null'): Promise<void> {
+  const policies = await read<Schemas['PolicyView'][]>('/v1/policies');
+  const takeObjects = async () => {
+    const objects = await settingsOf('targets', 'policies');
+    for (const { metadata: { name }, spec } of policies) await apply('Policy', { name }, spec);
+    await scrapctl('target', 'rm', 'extra', '--yes');
+    return objects;
+  };
+  const command = await shownCommand();
+  await click('Test and back up', dialog());
+  await see((await scrapctl('backup', 'key')).trim(), dialog());
+  assert.match(await dialog().innerText(), result);
+  await checkAccessibility();
+  await confirm('Close');
+  const ofForm = await takeObjects();
+  // The command fails after it has created the objects if the server does not respond.
+  await shell(`{ ${command}; } <${secret} || true`);
+  assert.deepEqual(ofForm, await takeObjects());
+}
+
+scenario('target_that_does_not_work_is_not_saved', async () => {
+  const before = await settingsOf('targets', 'policies');
+  await fillForm('USB disk', { Directory: '/dev/null/scrap' });
+  await field('Node').selectOption('ben');
+  await checkAccessibility();
+  await click('Test and back up', dialog());
+  await see('does not work, so it is not saved', dialog());
+  await field('Name').fill('disk');
+  await click('Test and back up', dialog());
+  await see('exists already', dialog());
+  assert.deepEqual(await settingsOf('targets', 'policies'), before);
+});
+
+scenario('target_on_a_disk_is_that_of_the_command', async () => {
+  await field('Name').fill('extra');
+  await field('Directory').fill(`${folder}/extra`);
+  await compareWithCommand(/is saved, with [1-9] backups?.*on the same disk/s);
+});
+
+scenario('target_on_an_sftp_server_is_that_of_the_command', async () => {
+  const location = await startSftpServer();
+  const [key, hostKey] = [await shell('cat client'), await shell('cat host.pub')];
+  await fillForm('sftp server', { 'Location': location, 'Private key': key.trim(), 'Host key': hostKey });
+  await compareWithCommand(/is saved, with [1-9] backups?\s+Keep the recovery key/, 'client');
+});
+
+// The server has no TLS and no buckets, so this test replaces the state of the target.
+scenario('target_in_a_bucket_is_that_of_the_command', async () => {
+  const status: Target['status'] = { busy: false, failing: [], backups: 2 };
+  await page.route('**/v1/targets/extra', (route) => route.fulfill({ json: { status } }));
+  await shell('echo key >s3-key');
+  const server = createServer().listen(0, '127.0.0.1').unref();
+  await once(server, 'listening');
+  const bucket = `https://127.0.0.1:${(server.address() as AddressInfo).port}/scrap`;
+  await fillForm('S3', { 'Bucket': bucket, 'Access key ID': 'id', 'Secret access key': 'key' });
+  await compareWithCommand(/is saved/, 's3-key');
+  await page.unrouteAll();
+});
