@@ -2,28 +2,18 @@
 // responses about images, and let the cluster check each manifest of the page with a dry run.
 import assert from 'node:assert/strict';
 import type { Route } from 'playwright-core';
-import type { Grain, GrainManifest, Node, Operation, Schemas } from '../src/api/types';
+import type { Grain, GrainManifest, Operation, Schemas } from '../src/api/types';
 import {
   answer, card, checkAccessibility, click, confirm, dialog, field, HOSTILE, leaveReplaced, open, page, row, scenario,
   see, shownCommand,
 } from './browser';
 import { apply, grain, read, scrapctl } from './cluster';
+import { digestOf, pretendContainers } from './containers';
 
-const digestOf = (digit: string) => `sha256:${digit.repeat(64)}`;
 let sent: GrainManifest | undefined;
 
 async function endedOperation(): Promise<Operation | undefined> {
   return (await read<Operation[]>('/v1/operations')).find((it) => it.state === 'succeeded');
-}
-
-async function pretendContainers(digest: string): Promise<void> {
-  const nodes = await read<Node[]>('/v1/nodes');
-  nodes.forEach((it) => it.status.facts.runtimes?.push('lxc'));
-  await answer('/v1/nodes', nodes);
-  const pulled: Schemas['ImageView'] = { digest, architecture: 'x86_64', architectures: ['x86_64'], size: '1MiB' };
-  const events: Schemas['PullEvent'][] = [{ layer: { digest, done: '1KiB', total: '1MiB' } }, { pulled }];
-  const body = events.map((it) => `data: ${JSON.stringify(it)}\n\n`).join('');
-  await page.route('**/v1/images/pull', (route) => route.fulfill({ contentType: 'text/event-stream', body }));
 }
 
 function keepManifest(json: unknown) {

@@ -7,6 +7,7 @@ import './targets';
 import './applications';
 import './catalogue';
 import './routes';
+import './proxy';
 import './settings';
 import './access';
 import './volumes';

@@ -45,7 +45,7 @@ async function mailAsProxy(): Promise<Grain> {
 
 scenario('overview_lists_names_and_marks_only_checked_ones_as_good', async () => {
   await open('');
-  await see('scrapctl proxy create --domain DOMAIN', card('Names'));
+  await see('Set up the proxy', card('Names'));
   await answer('/v1/routes', examples().map(([route]) => route));
   await open('');
   for (const [{ host, url }, mark, text] of examples()) {
@@ -54,7 +54,7 @@ scenario('overview_lists_names_and_marks_only_checked_ones_as_good', async () =>
     const link = entry(host).locator(`a[href="https://${host}/"][target=_blank][rel="noopener noreferrer"]`);
     assert.equal(await link.count(), url ? 1 : 0, host);
   }
-  await see('creates the proxy for these names', card('Names'));
+  await see('until the proxy is set up', card('Names'));
   await checkAccessibility();
 });
 
@@ -69,7 +69,7 @@ scenario('no_name_is_marked_as_good_without_a_connection', async () => {
   await leaveReplaced();
 }, /net::ERR_FAILED/);
 
-scenario('grain_shows_its_names_and_the_proxy_its_command', async () => {
+scenario('grain_shows_its_names_and_the_proxy_its_steps', async () => {
   const wiki = await grain('wiki');
   await answer('/v1/grains/wiki', { ...wiki, status: { ...wiki.status, routes: [routeOf(LONG_HOST)] } });
   await answer('/v1/grains/mail', await mailAsProxy());
@@ -78,7 +78,7 @@ scenario('grain_shows_its_names_and_the_proxy_its_command', async () => {
   await see('Not checked', entry(LONG_HOST));
   await checkAccessibility();
   await open('grains/mail');
-  await see('scrapctl proxy info');
+  await see('*.test', card('Proxy'));
   await leaveReplaced();
 });
 
@@ -95,7 +95,7 @@ scenario('grain_shows_its_tunnel_and_why_it_is_down', async () => {
     await card('Tunnel').getByRole('img', { name: mark }).waitFor();
     assert.match(await card('Tunnel').innerText(), text);
   }
-  await see('scrapctl network tunnel wiki', card('Tunnel'));
+  await see('File for the VPS', card('Tunnel'));
   await checkAccessibility();
   await leaveReplaced();
 });

@@ -59,6 +59,7 @@ const REQUIREMENTS = {
   manageTargets: ['PUT /v1/targets/{name}', 'admin', false],
   manageNotifiers: ['PUT /v1/notifiers/{name}', 'admin', false],
   manageTokens: ['POST /v1/tokens', 'admin', false],
+  manageProxy: ['GET /v1/grains/{name}/tunnel', 'admin', false],
   readRecoveryKey: ['GET /v1/recovery-key', 'admin', false],
   arm: ['POST /v1/cluster/arm', 'admin', false],
 } satisfies Record<string, Requirement>;

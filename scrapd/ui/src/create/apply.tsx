@@ -31,7 +31,7 @@ async function withApps(manifests: object[], complete: (app: App) => Promise<App
   return completed;
 }
 
-function outcomeOf({ items }: ApplyView): Outcome {
+export function outcomeOf({ items }: ApplyView): Outcome {
   const operations = items.flatMap((it) => it.operation ?? []);
   return operations.length > 0 ? { operations } : done('Applied');
 }

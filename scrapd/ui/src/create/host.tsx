@@ -3,7 +3,7 @@ import type { Schemas } from '../api/types';
 import { CheckField, TextField } from '../parts/fields';
 import type { Settings } from './settings';
 
-const HOST = '([a-zA-Z0-9\\-]+\\.)+[a-zA-Z0-9\\-]+';
+export const HOST = '([a-zA-Z0-9\\-]+\\.)+[a-zA-Z0-9\\-]+';
 const DEFAULT_PORT = 80;
 
 /** Returns the ingress rules and the options for the name. `ports` are the published TCP ports. */

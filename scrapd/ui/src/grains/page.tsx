@@ -18,7 +18,7 @@ import { LabelList, Name, Names, Sentence } from '../parts/text';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { Log } from './log';
-import { ProxyNote, RouteLink } from './routes';
+import { RouteLink } from './routes';
 import { SnapshotsAndBackups } from './snapshots';
 import { isOffline, isVolume, shownState } from './status';
 import { Summary } from './summary';
@@ -130,7 +130,6 @@ function Content({ grain }: { grain: Grain }) {
         <Actions grain={grain} />
       </Head>
       <Notes grain={grain} />
-      <ProxyNote grain={grain} />
       <Tabs base={`/ui/grains/${name}`} label="Grain" tabs={[
         { id: '', title: 'Summary', content: () => <Summary grain={grain} /> },
         {

@@ -1,19 +1,19 @@
 // The host names of grains: their links, their certificates, and the last answers through the proxy.
 import { may } from '../api/roles';
-import type { Grain, Route, Schemas } from '../api/types';
+import type { Route, Schemas } from '../api/types';
 import { isLive } from '../live/connection';
 import { grains } from '../live/lists';
 import type { Reading } from '../live/resource';
+import { ActionButton } from '../parts/dialog';
 import type { Tone } from '../parts/icon';
 import { Card, Check, Empty, Loaded } from '../parts/layout';
 import { Sentence } from '../parts/text';
+import { ProxyForm } from '../proxy/form';
 import { ago, count, day, span } from '../text/format';
 
 const LISTED_ROUTES = 12;
 /** The node of the proxy checks each name every five minutes. An older check than this proves nothing. */
 const CHECK_VALID_MS = 11 * 60_000;
-const CREATE_PROXY = '`scrapctl proxy create --domain DOMAIN`';
-const GIVE_NAME = 'a service gets a name and HTTPS with `scrapctl launch --host NAME`';
 
 export function RouteLink({ route: { host, url } }: { route: Route }) {
   const name = <bdi>{host}</bdi>;
@@ -61,13 +61,14 @@ function List({ routes, isCurrent }: { routes: Route[]; isCurrent: boolean }) {
 /** Lists names. Without any, it explains how a service gets one. */
 export function Routes({ from }: { from: Reading<Route[]> }) {
   const all = grains.reading.value.data;
-  const hasProxy = all?.some((it) => it.spec.proxy);
+  const proxy = all?.find((it) => it.spec.proxy);
   // The list of a limited token can lack the proxy.
-  const lacksProxy = hasProxy === false && may('readCluster');
+  const lacksProxy = all && !proxy && may('readCluster');
   const isCurrent = isLive.value && !from.problem;
   const show = (routes: Route[]) => {
     if (routes.length === 0) {
-      const text = hasProxy ? `${GIVE_NAME}.` : `${GIVE_NAME}, once ${CREATE_PROXY} has created the proxy.`;
+      const where = 'in the form for a new one, or in `ingress` of its manifest';
+      const text = `an application gets a host name with HTTPS ${lacksProxy ? 'from the proxy' : where}.`;
       return <Empty><Sentence text={text} /></Empty>;
     }
     const rest = routes.slice(LISTED_ROUTES);
@@ -80,21 +81,12 @@ export function Routes({ from }: { from: Reading<Route[]> }) {
             <List routes={rest} isCurrent={isCurrent} />
           </details>
         )}
-        {lacksProxy && <p class="remark"><Sentence text={`${CREATE_PROXY} creates the proxy for these names.`} /></p>}
+        {lacksProxy && <p class="remark">These names do not work until the proxy is set up.</p>}
       </>
     );
   };
-  return <Card title="Names" aside={!isCurrent && 'Last known state'}><Loaded from={from}>{show}</Loaded></Card>;
-}
-
-export function ProxyNote({ grain: { spec: { proxy } } }: { grain: Grain }) {
-  if (!proxy) return null;
-  return (
-    <div class="note">
-      <div>
-        <b>This grain is the proxy, which serves the names of the others.</b>
-        <p><Sentence text="`scrapctl proxy info` prints the lines for your router and your name server." /></p>
-      </div>
-    </div>
-  );
+  const setUp = lacksProxy
+    ? <ActionButton needs="manageProxy" dialog={<ProxyForm />}>Set up the proxy…</ActionButton>
+    : proxy && <a href={`/ui/grains/${proxy.metadata.name}`}>Show the proxy</a>;
+  return <Card title="Names" aside={isCurrent ? setUp : 'Last known state'}><Loaded from={from}>{show}</Loaded></Card>;
 }

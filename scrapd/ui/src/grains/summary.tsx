@@ -13,6 +13,7 @@ import { Icon, type IconName, SEVERITY_TONES, State, type Tone } from '../parts/
 import { Answers, Card, Check, Facts, Loaded } from '../parts/layout';
 import { Table } from '../parts/table';
 import { Sentence } from '../parts/text';
+import { ProxySteps } from '../proxy/steps';
 import { scrapctl } from '../text/command';
 import { age, bytesOf, size, span } from '../text/format';
 import { grainAnswers } from './answers';
@@ -169,6 +170,7 @@ export function Summary({ grain }: { grain: Grain }) {
     <>
       <Answers answers={grainAnswers(grain, useResource(forecast))} />
       {status.routes?.[0] && <Routes from={{ data: status.routes }} />}
+      <ProxySteps grain={grain} />
       <Tunnel grain={grain} />
       <Orphans rows={status.orphans ?? []} />
       <div class="two"><Places grain={grain} /><Conditions grain={grain} /></div>

@@ -63,7 +63,7 @@ export function Command({ text }: { text: string }) {
   );
 }
 
-/** Shows a value that the cluster returns only once. */
+/** Shows a value to copy, such as one that the cluster returns only once. */
 export function Secret({ text, label }: { text: string; label: string }) {
   return <div class="secret"><code>{text}</code><CopyButton text={text} label={`Copy the ${label}`} /></div>;
 }

@@ -26,6 +26,10 @@ function member(path: string, mode: number, text?: string) {
 export function downloadProject(name: string, files: Map<string, string>): void {
   const modeOf = (path: string, text: string) => (path === '.env' ? 0o600 : text.startsWith('#!') ? 0o755 : 0o644);
   const members = [...files].flatMap(([path, text]) => member(`${name}/${path}`, modeOf(path, text), text));
-  const href = URL.createObjectURL(new Blob([...member(name, 0o700), ...members, new Uint8Array(2 * BLOCK)]));
-  Object.assign(document.createElement('a'), { href, download: `${name}.tar` }).click();
+  saveFile(`${name}.tar`, [...member(name, 0o700), ...members, new Uint8Array(2 * BLOCK)]);
+}
+
+export function saveFile(name: string, parts: BlobPart[]): void {
+  const href = URL.createObjectURL(new Blob(parts, { type: 'application/octet-stream' }));
+  Object.assign(document.createElement('a'), { href, download: name }).click();
 }
