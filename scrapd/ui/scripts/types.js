@@ -11,7 +11,7 @@ const needs = Object.entries(document.paths).flatMap(([path, methods]) =>
 for (const methods of Object.values(document.paths)) {
   for (const operation of Object.values(methods)) delete operation.operationId;
 }
-const types = astToString(await openapiTS(document, { defaultNonNullable: false }));
+const types = astToString(await openapiTS(document, { defaultNonNullable: false, emptyObjectsUnknown: true }));
 
 mkdirSync('generated', { recursive: true });
 writeFileSync('generated/api.d.ts', `${types}\nexport type Requirement =\n${needs.join('\n')};\n`);

@@ -2,13 +2,17 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
 import { gunzipSync } from 'node:zlib';
-import type { Node } from '../src/api/types';
+import type { Node, Schemas } from '../src/api/types';
+import { DAY_MS } from '../src/text/format';
 import {
-  checkAccessibility, click, confirm, dialog, EARLY_LOG, field, inNewPage, loaded, open, page, scenario, see,
+  checkAccessibility, click, confirm, dialog, EARLY_LOG, field, inNewPage, loaded, open, page, row, scenario, see,
+  shownCommand,
 } from './browser';
-import { createToken, read, scrapctl } from './cluster';
+import { createToken, grain, read, scrapctl, settingsOf, shell } from './cluster';
 
 const CONTENT_TYPES: Record<string, string> = { html: 'text/html', js: 'text/javascript', css: 'text/css' };
+
+const daysBetween = (from: string, to: string) => (Date.parse(to) - Date.parse(from)) / DAY_MS;
 
 /** Opens the page of a node. Its scripts come from `dist`, because the node may embed an older build. */
 async function openNode(): Promise<void> {
@@ -122,6 +126,38 @@ scenario('link_for_a_phone_signs_in_once', async () => {
     await page.getByRole('alert').waitFor();
   });
 }, /status of 4\d\d .*session|ERR_INTERNET_DISCONNECTED/);
+
+scenario('family_member_gets_the_label_and_the_token_of_the_command', async () => {
+  const takeObjects = async (url: string) => {
+    await inNewPage(async () => {
+      await page.goto(url);
+      await see('mail');
+    });
+    const tokens = (await read<Schemas['TokenView'][]>('/v1/tokens')).filter((it) => it.grains?.owner === 'kim');
+    const access = tokens.map((it) => [it.role, it.grains, Math.round(daysBetween(it.created, it.until))]);
+    const objects = [access, await settingsOf('grains')];
+    for (const { name } of tokens) await scrapctl('token', 'revoke', name);
+    await click('Change…', row('kim'));
+    await field('mail').uncheck();
+    await confirm('Save');
+    await row('kim').waitFor({ state: 'detached' });
+    return objects;
+  };
+  await open('settings/family');
+  await click('New family member');
+  await field('Name').fill('kim');
+  await field('mail').check();
+  await see('wiki (ana would lose it)', dialog());
+  await checkAccessibility();
+  const command = await shownCommand();
+  await click('Save and create the link', dialog());
+  await dialog().getByRole('img', { name: 'QR code' }).waitFor();
+  const url = await dialog().locator('.secret code').innerText();
+  await confirm('Close');
+  assert.deepEqual((await grain('mail')).metadata.labels, { app: 'mail', owner: 'kim' });
+  const ofForm = await takeObjects(url);
+  assert.deepEqual(ofForm, await takeObjects(/https:\S+#code=\S+/.exec(await shell(command))?.[0] ?? ''));
+});
 
 // The demo has no identity provider, so this test replaces the responses of the login.
 scenario('device_flow_passes_its_token_to_the_session', () => inNewPage(async () => {

@@ -109,6 +109,8 @@ scenario('token_is_created_and_revoked', async () => {
   await click('New token');
   await field('Name').fill('laptop');
   await field('Role').selectOption('owner');
+  await field('User').fill('Ana');
+  await see('No application belongs to Ana. Known users: ana', dialog());
   await field('User').fill('ana');
   await confirm('Create now', /^scrap_/);
   await see('owner=ana', row('laptop'));

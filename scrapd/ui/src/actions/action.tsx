@@ -146,7 +146,7 @@ export function Action(props: ActionProps) {
         {!outcome && (
           <button class={`btn ${isDangerous ? 'danger' : 'main'}`} disabled={!isAllowed || isBusy}>{button}</button>
         )}
-        <Command text={command} />
+        {command && <Command text={command} />}
       </footer>
     </form>
   );

@@ -67,15 +67,18 @@ export function NameField({ label = 'Name', value }: { label?: string; value: Si
 /** A choice is its value, or its value and its text. */
 type Choice<T> = T | [T, string];
 
+function pairsOf<T extends string>(choices: Choice<T>[]): [T, string][] {
+  return choices.map((it) => (Array.isArray(it) ? it : [it, it]));
+}
+
 export function SelectField<T extends string>(
   { label, help, value, choices }: FieldProps<T> & { choices: Choice<T>[] },
 ) {
-  const pairs = choices.map((it): [T, string] => (Array.isArray(it) ? it : [it, it]));
   return (
     <Field label={label} help={help}>
       {(link) => (
         <select {...link} value={value.value} onChange={(event) => (value.value = event.currentTarget.value as T)}>
-          {pairs.map(([id, text]) => <option key={id} value={id}>{text}</option>)}
+          {pairsOf(choices).map(([id, text]) => <option key={id} value={id}>{text}</option>)}
         </select>
       )}
     </Field>
@@ -88,6 +91,23 @@ export function CheckField({ label, value, required }: FieldProps<boolean> & { r
     <label class="tick">
       <input type="checkbox" checked={value.value} required={required} onChange={toggle} />{label}
     </label>
+  );
+}
+
+/** Lets the user choose any number of values. */
+export function ChecksField({ label, help, value, choices }: FieldProps<string[]> & { choices: Choice<string>[] }) {
+  const toggle = (id: string) =>
+    (value.value = value.value.includes(id) ? value.value.filter((it) => it !== id) : [...value.value, id]);
+  return (
+    <fieldset class="field">
+      <legend>{label}</legend>
+      {pairsOf(choices).map(([id, text]) => (
+        <label key={id} class="tick">
+          <input type="checkbox" checked={value.value.includes(id)} onChange={() => toggle(id)} /><bdi>{text}</bdi>
+        </label>
+      ))}
+      {help && <small>{help}</small>}
+    </fieldset>
   );
 }
 

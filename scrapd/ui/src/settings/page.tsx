@@ -12,6 +12,7 @@ import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
 import { Table } from '../parts/table';
 import { LabelList, ProblemNote } from '../parts/text';
 import { count, size } from '../text/format';
+import { Family } from './family';
 import { Notifiers } from './notifiers';
 import { Objects } from './objects';
 import { PhoneLink } from './phone';
@@ -100,6 +101,7 @@ export function SettingsPage() {
       <Head title="Settings" />
       <Tabs base="/ui/settings" label="Settings" tabs={[
         { id: '', title: 'Session', content: () => <Session /> },
+        { id: 'family', title: 'Family', isShown: may('manageTokens'), content: () => <Family /> },
         { id: 'notifications', title: 'Notifications', isShown: may('readNotifiers'), content: () => <Notifiers /> },
         { id: 'policies', title: 'Policies', isShown: may('readPolicies'), content: () => <Policies /> },
         { id: 'networks', title: 'Networks', isShown: may('readNetworks'), content: () => <Networks /> },

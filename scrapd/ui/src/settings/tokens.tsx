@@ -2,8 +2,9 @@
 import { type Signal, useSignal } from '@preact/signals';
 import { Action, finished } from '../actions/action';
 import { api, body, named } from '../api/client';
-import type { Labels, Role } from '../api/types';
-import { useRead } from '../live/resource';
+import type { Grain, Labels, Role } from '../api/types';
+import { grains } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { NameField, SelectField, TextField } from '../parts/fields';
 import { Card, Loaded } from '../parts/layout';
@@ -14,7 +15,7 @@ import { day } from '../text/format';
 
 const ROLES: [Role, string][] = [
   ['viewer', 'Viewer: sees everything except the data'],
-  ['owner', 'Owner: uses the grains of one user'],
+  ['owner', 'Owner: a family member, who uses their own applications'],
   ['operator', 'Operator: manages all grains'],
   ['admin', 'Admin: everything'],
 ];
@@ -33,21 +34,36 @@ export function useAccess(expires: string): Access {
 /** Returns the fields of a request, and the same as options of `scrapctl`. */
 export function accessOf({ role, owner, expires }: Access) {
   const isOwner = role.value === 'owner';
-  const grains: Labels | undefined = isOwner ? { owner: owner.value } : undefined;
+  const labels: Labels | undefined = isOwner ? { owner: owner.value } : undefined;
   const options = [
     isOwner ? option('--owner', owner.value) : ['--role', role.value], option('--expires', expires.value),
   ];
-  return { request: { role: role.value, grains, expires: expires.value }, options };
+  return { request: { role: role.value, grains: labels, expires: expires.value }, options };
+}
+
+/** Returns the family members: the values of the label `owner`. */
+export function ownersOf(all: Grain[] = []): string[] {
+  return [...new Set(all.flatMap((it) => it.metadata.labels?.owner ?? []))].sort();
+}
+
+export function ExpiryField({ value }: { value: Signal<string> }) {
+  return <TextField label="Valid for" value={value} required pattern="[0-9]+(m|h|d)" help="Such as 12h or 30d" />;
 }
 
 export function AccessFields({ role, owner, expires, isForPrograms }: Access & { isForPrograms?: boolean }) {
+  const owners = ownersOf(useResource(grains).data);
   return (
     <>
       <SelectField label="Role" value={role} choices={isForPrograms ? [...ROLES, PROGRAM_ROLE] : ROLES} />
       {role.value === 'owner' && (
         <TextField label="User" value={owner} required help="The value of the label owner of the grains" />
       )}
-      <TextField label="Valid for" value={expires} required pattern="[0-9]+(m|h|d)" help="Such as 12h or 30d" />
+      {role.value === 'owner' && owner.value && !owners.includes(owner.value) && (
+        <p class="warn" role="status">
+          No application belongs to <bdi>{owner.value}</bdi>.{owners.length > 0 && ` Known users: ${owners.join(', ')}`}
+        </p>
+      )}
+      <ExpiryField value={expires} />
     </>
   );
 }
@@ -91,7 +107,7 @@ export function Tokens() {
     <Card title="Tokens" aside={<ActionButton needs="manageTokens" dialog={<NewToken />}>New token…</ActionButton>}>
       <Loaded from={tokens}>
         {(rows) => (
-          <Table rows={rows} id={(it) => it.name} empty="There are no tokens." columns={[
+          <Table rows={rows.filter((it) => !it.used)} id={(it) => it.name} empty="There are no tokens." columns={[
             { head: 'Name', cell: (it) => <span class="name" title={it.name}>{it.name}</span> },
             { head: 'Role', class: 'text', cell: (it) => <>{it.role} <LabelList labels={it.grains} /></> },
             {
