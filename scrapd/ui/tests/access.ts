@@ -48,7 +48,7 @@ const ROLES = [
     options: ['--owner', 'ana'],
     sections: 'Overview Grains Activity Settings',
     tabs: 'Summary Logs Terminal Snapshots and backups Manifest History',
-    buttons: 'Stop… Restart…',
+    buttons: 'Restart… Stop…',
   },
   {
     options: ['--role', 'viewer'],
@@ -60,7 +60,7 @@ const ROLES = [
     options: ['--role', 'operator', '--grains', 'owner=ana'],
     sections: 'Overview Grains Activity Settings',
     tabs: 'Summary Logs Terminal Snapshots and backups Manifest History',
-    buttons: 'Remove… Stop… Restart… Move…',
+    buttons: 'Restart… Stop… Move… Remove…',
   },
 ];
 
@@ -97,7 +97,7 @@ scenario('wrong_and_revoked_tokens_lead_to_the_sign_in_page', () => inNewPage(as
   await page.getByRole('alert').waitFor();
   await checkAccessibility();
   await signIn(await createToken('brief', '--owner', 'ana'));
-  await see('1 grain runs');
+  await see('1 application is running');
   assert.equal(await page.evaluate(() => document.cookie + Object.keys(localStorage).join()), '');
   await scrapctl('token', 'revoke', 'brief');
   await see('Your session has ended');

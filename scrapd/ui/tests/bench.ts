@@ -7,12 +7,12 @@ const LOADS = 7;
 const [link = '', dashboards] = process.argv.slice(2);
 const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium' });
 
-/** Opens the overview with an empty cache. Returns when it lists grains, with the time since the navigation began. */
+/** Opens the overview with an empty cache. Returns when it shows grains, with the time since the navigation began. */
 async function openOverview(url: string, options: BrowserContextOptions = {}): Promise<[Page, number]> {
   const page = await browser.newPage({ ...options, ignoreHTTPSErrors: true });
   page.on('pageerror', () => (process.exitCode = 1));
   await page.goto(url, { waitUntil: 'commit' });
-  const shown = await page.waitForFunction(() => document.querySelector('.hero ~ * tbody tr') && performance.now());
+  const shown = await page.waitForFunction(() => document.querySelector('.app') && performance.now());
   return [page, Number(await shown.jsonValue())];
 }
 

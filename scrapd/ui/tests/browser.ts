@@ -77,6 +77,7 @@ export const dialog = () => page.locator('dialog[open]');
 export const card = (title: string) => page.locator('section', { has: page.getByRole('heading', { name: title }) });
 export const row = (text: string | RegExp, within: Page | Locator = page) =>
   within.locator('tr', { hasText: text }).first();
+export const app = (name: string) => page.locator('.app', { has: page.getByRole('heading', { name, exact: true }) });
 export const field = (label: string) => page.getByLabel(label, { exact: true });
 
 export async function see(text: string | RegExp, within: Page | Locator = page): Promise<void> {

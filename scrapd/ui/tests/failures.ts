@@ -1,7 +1,9 @@
 // The node that serves the page loses its power, and returns. Then the majority is lost.
 import assert from 'node:assert/strict';
 import type { Orphan } from '../src/api/types';
-import { card, checkAccessibility, click, confirm, dialog, field, open, page, row, scenario, see } from './browser';
+import {
+  app, card, checkAccessibility, click, confirm, dialog, field, open, page, row, scenario, see,
+} from './browser';
 import { apply, demo, grain, NODES, read, scrapctl, until } from './cluster';
 
 const OUTAGE = /status of 5\d\d|net::ERR_/;
@@ -28,12 +30,12 @@ scenario('page_explains_the_loss_of_its_node', async () => {
   await demo('kill', victim);
   await see(victim, page.getByRole('region', { name: 'Problems' }));
   await until('another node serves the page', async () => (await servingNode()) !== victim);
-  await see('down', row('ledger', card('Grains')));
+  await see('down', app('ledger'));
   await checkAccessibility();
 }, OUTAGE);
 
 scenario('failover_shows_its_loss_before_its_button', async () => {
-  await click('ledger', card('Grains'));
+  await click('Details', app('ledger'));
   await click('Fail over…');
   await field('Accepted loss').fill('1h');
   await field(`I have verified that ${victim} is off`).check();
@@ -92,13 +94,13 @@ scenario('page_shows_the_age_of_its_state_without_a_majority', async () => {
   await open('');
   await see(/last known state of .* old/);
   await see('The present state is unknown');
-  await see(/^was /, row('wiki', card('Grains')));
+  await see(/^(was |unknown)/, app('wiki'));
   assert.equal(await page.getByText('would return').count(), 0);
   await checkAccessibility();
 
   await demo('kill', serving);
   await see(`Node ${serving} does not answer.`);
-  await row('wiki', card('Grains')).waitFor();
+  await app('wiki').waitFor();
   await demo('up');
   await see('Live, from');
 }, OUTAGE);

@@ -1,19 +1,61 @@
 // The overview, the navigation, and the live data.
 import assert from 'node:assert/strict';
+import type { Locator } from 'playwright-core';
 import type { Grain, Node, Schemas } from '../src/api/types';
 import {
-  card, checkAccessibility, click, confirm, dialog, field, open, page, PHONE, row, scenario, screenshot, see,
-  setHidden,
+  answer, app, card, checkAccessibility, click, confirm, dialog, field, leaveReplaced, open, page, PHONE, row,
+  scenario, screenshot, see, setHidden,
 } from './browser';
 import { apply, grain, read, scrapctl, until } from './cluster';
 
 scenario('overview_answers_from_the_api', async () => {
   await open('');
-  for (const text of ['All 3 grains run', 'All would return', '3 of 3 proven', '3 of 3 kept']) await see(text);
+  for (const text of ['All 3 applications', 'All would return', '3 of 3 proven', '3 of 3 kept']) await see(text);
+  for (const text of ['running', '2 copies on other machines', /^Backed up .* restore tested/]) {
+    await see(text, app('wiki'));
+  }
   await until('the cluster is healthy', async () => (await page.locator('.hero .badge').textContent()) === 'healthy');
+  await checkAccessibility();
+});
+
+// The grains of a demo are processes, which have no addresses and no images, so this test replaces the responses.
+scenario('card_has_the_link_and_the_update_of_its_application', async () => {
+  const like = async (name: string, spec: Grain['spec'], status: Partial<Grain['status']>): Promise<Grain> => {
+    const it = await grain(name);
+    return { ...it, spec: { ...it.spec, ...spec }, status: { ...it.status, ...status } };
+  };
+  const [host, image] = ['photos.home.example.org', 'localhost:5000/photos:1'];
+  const routes = [{ host, url: `https://${host}/`, grain: 'photos', port: 80, scheme: 'http' as const, public: false }];
+  const photos = await like('photos', { app: { services: { web: { image } } } }, { routes });
+  await answer('/v1/grains', [
+    await like('mail', { ingress: [{ port: 993 }] }, { address: '192.168.1.201' }),
+    photos,
+    await like('wiki', { ingress: [{ port: 22 }, { port: 8080 }] }, { address: '192.168.1.203' }),
+  ]);
+  let checks = 0;
+  await page.route('**/photos/updates', (route) => {
+    checks += 1;
+    return route.fulfill({ json: [{ service: 'web', image, newerTags: ['2'] }] });
+  });
+  await open('');
+  const urlIn = (within: Locator) => within.getByRole('link', { name: /^Open/ }).first().getAttribute('href');
+  assert.equal(await urlIn(app('photos')), `https://${host}/`);
+  assert.equal(await urlIn(app('wiki')), 'http://192.168.1.203:8080/');
+  await see('192.168.1.201:993', app('mail'));
+  assert.equal(await app('mail').locator('[target=_blank]').count(), 0);
+  await click('Check for updates');
+  await see('An update is available', app('photos'));
+  assert.equal(checks, 1);
   await checkAccessibility();
   await screenshot('overview', 'light', { width: 1440, height: 1000 });
   await screenshot('phone', 'dark', PHONE);
+
+  await answer('/v1/grains/photos', photos);
+  await click('Details', app('photos'));
+  assert.equal(await urlIn(page.locator('.head')), `https://${host}/`);
+  assert.match(await page.locator('.head .actions').innerText(), /^Open.*Remove…$/s);
+  await leaveReplaced();
+  await open('');
 });
 
 scenario('map_shows_the_forecast_of_the_chosen_node', async () => {
@@ -55,7 +97,7 @@ scenario('screens_stay_small_with_1000_grains_on_12_nodes', async () => {
   await open('');
   await see('84 grains to place');
   await checkAccessibility();
-  await click('All 1,000 grains');
+  await click('All 1,000 applications');
   await click('Show more');
   assert.equal(await page.locator('tbody tr').count(), 150);
   await page.unrouteAll();

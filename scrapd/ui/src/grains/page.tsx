@@ -17,13 +17,15 @@ import { Head, Loaded, Tabs } from '../parts/layout';
 import { LabelList, Name, Names, Sentence } from '../parts/text';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
+import { Addresses, OpenButton } from './links';
 import { Log } from './log';
-import { RouteLink } from './routes';
 import { SnapshotsAndBackups } from './snapshots';
 import { isOffline, isVolume, shownState } from './status';
 import { Summary } from './summary';
 import { TerminalTab } from './terminal';
 import { usedSpace } from './volumes';
+
+const LISTED_ADDRESSES = 4;
 
 function Actions({ grain }: { grain: Grain }) {
   const { metadata: { name }, spec, status } = grain;
@@ -31,26 +33,28 @@ function Actions({ grain }: { grain: Grain }) {
   if (status.state === 'trashed') return null;
   return (
     <>
-      <ActionButton needs="remove" dialog={<Remove grain={grain} />}>Remove…</ActionButton>
-      <ActionButton needs="clone" dialog={<Clone grain={grain} />}>Clone…</ActionButton>
+      <OpenButton grain={grain} />
+      {isOffline(grain) && (
+        <ActionButton needs="failOver" dialog={<FailOver grain={grain} />}>Fail over…</ActionButton>
+      )}
+      {spec.running === false && !isVolume(grain) && (
+        <ActionButton needs="start" kind="main" dialog={<Start name={name} />}>Start…</ActionButton>
+      )}
+      {spec.running !== false && (
+        <>
+          <ActionButton needs="restart" dialog={<Restart name={name} />}>Restart…</ActionButton>
+          <ActionButton needs="stop" dialog={<Stop name={name} />}>Stop…</ActionButton>
+        </>
+      )}
+      {spec.app && <ActionButton needs="pull" dialog={<Update name={name} />}>Update…</ActionButton>}
       {before && (
         <ActionButton needs="restore" dialog={<RestoreSnapshot grain={name} snapshot={before} isUndo />}>
           Undo update…
         </ActionButton>
       )}
-      {spec.app && <ActionButton needs="pull" dialog={<Update name={name} />}>Update…</ActionButton>}
-      {spec.running === false && !isVolume(grain) && (
-        <ActionButton needs="start" dialog={<Start name={name} />}>Start…</ActionButton>
-      )}
-      {spec.running !== false && (
-        <>
-          <ActionButton needs="stop" dialog={<Stop name={name} />}>Stop…</ActionButton>
-          <ActionButton needs="restart" dialog={<Restart name={name} />}>Restart…</ActionButton>
-        </>
-      )}
-      {isOffline(grain)
-        ? <ActionButton needs="failOver" kind="main" dialog={<FailOver grain={grain} />}>Fail over…</ActionButton>
-        : <ActionButton needs="move" kind="main" dialog={<Move grain={grain} />}>Move…</ActionButton>}
+      {!isOffline(grain) && <ActionButton needs="move" dialog={<Move grain={grain} />}>Move…</ActionButton>}
+      <ActionButton needs="clone" dialog={<Clone grain={grain} />}>Clone…</ActionButton>
+      <ActionButton needs="remove" dialog={<Remove grain={grain} />}>Remove…</ActionButton>
     </>
   );
 }
@@ -60,7 +64,7 @@ function HeadFacts({ grain }: { grain: Grain }) {
   const { node, started, state, movingTo } = status;
   return (
     <>
-      {status.routes?.map((it) => it.url && <RouteLink key={it.host} route={it} />)}
+      <Addresses grain={grain} limit={LISTED_ADDRESSES} />
       {node && (
         <span>
           On {may('readNodes') ? <Name kind="nodes" name={node} /> : node}
@@ -81,14 +85,15 @@ function HeadFacts({ grain }: { grain: Grain }) {
   );
 }
 
-function Notes({ grain: { metadata, spec, status: { waiting, operation, updates } } }: { grain: Grain }) {
+function Notes({ grain: { metadata, spec, status: { outlook, waiting, operation, updates } } }: { grain: Grain }) {
   const show = (id: string) => openDialog(<OperationDialog id={id} title={`Operation on ${metadata.name}`} />);
+  const reason = outlook ?? waiting?.reason;
   return (
     <>
-      {waiting && (
+      {reason && (
         <div class="note warn">
           <Mark tone="warn" />
-          <div><b><Sentence text={waiting.reason} /></b>{waiting.hint && <p><Sentence text={waiting.hint} /></p>}</div>
+          <div><b><Sentence text={reason} /></b>{waiting?.hint && <p><Sentence text={waiting.hint} /></p>}</div>
         </div>
       )}
       {spec.app?.incoming && (

@@ -10,15 +10,11 @@ import { Card, Check, Empty, Loaded } from '../parts/layout';
 import { Sentence } from '../parts/text';
 import { ProxyForm } from '../proxy/form';
 import { ago, count, day, span } from '../text/format';
+import { Address } from './links';
 
 const LISTED_ROUTES = 12;
 /** The node of the proxy checks each name every five minutes. An older check than this proves nothing. */
 const CHECK_VALID_MS = 11 * 60_000;
-
-export function RouteLink({ route: { host, url } }: { route: Route }) {
-  const name = <bdi>{host}</bdi>;
-  return url ? <a class="host" href={url} target="_blank" rel="noopener noreferrer">{name}</a> : name;
-}
 
 function toneOf({ check, problem, grain }: Route, isCurrent: boolean): Tone {
   if (problem) return 'warn';
@@ -47,7 +43,7 @@ function List({ routes, isCurrent }: { routes: Route[]; isCurrent: boolean }) {
     const { host, url, grain, port, scheme, auth, check, problem } = route;
     const facts = [`port ${port}`, !url && scheme, route.public ? 'public' : 'local', auth && 'login'];
     return (
-      <Check key={`${host} ${scheme}`} tone={toneOf(route, isCurrent)} title={<RouteLink route={route} />}>
+      <Check key={`${host} ${scheme}`} tone={toneOf(route, isCurrent)} title={<Address text={host} url={url} />}>
         <span><a href={`/ui/grains/${grain}`}>{grain}</a>, {facts.filter(Boolean).join(', ')}</span>
         <span>{check ? answerOf(check) : 'Not checked'}</span>
         <span>{check && certificateOf(check)}</span>

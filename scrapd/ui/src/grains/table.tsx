@@ -1,4 +1,4 @@
-// The table of grains on the overview, in the list and on the page of a node.
+// The table of grains in the list and on the page of a node.
 import type { ComponentChildren } from 'preact';
 import { withQuery } from '../api/client';
 import { may } from '../api/roles';

@@ -1,4 +1,5 @@
 // Shows what the API forecasts for the loss of a node or a zone. It says "would", and never looks like an outage.
+import { useEffect, useRef } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
 import { withQuery } from '../api/client';
 import type { Failure, Grain, GrainForecast } from '../api/types';
@@ -64,6 +65,11 @@ function Destination({ it }: { it: GrainForecast }) {
 
 export function Forecast({ failures, all }: { failures: Failure[]; all: Grain[] }) {
   const { query, route } = useLocation();
+  const section = useRef<HTMLElement>(null);
+  useEffect(() => {
+    // A link to the forecast scrolls to it, after the frame has scrolled to the top.
+    if ('fail' in query) requestAnimationFrame(() => section.current?.scrollIntoView({ block: 'nearest' }));
+  }, [query.fail]);
   const failure = failures.find((it) => failureId(it) === query.fail) ?? worstOf(failures);
   if (!failure) return null;
   const ordered = failures.toSorted(
@@ -76,7 +82,7 @@ export function Forecast({ failures, all }: { failures: Failure[]; all: Grain[] 
     </>
   );
   return (
-    <section class="card">
+    <section ref={section} class="card">
       <header>
         <h2>What if this fails now?</h2>
         <Segments label="Node or zone" value={failureId(failure)}
