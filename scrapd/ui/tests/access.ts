@@ -5,8 +5,8 @@ import { gunzipSync } from 'node:zlib';
 import type { Node, Schemas } from '../src/api/types';
 import { DAY_MS } from '../src/text/format';
 import {
-  checkAccessibility, click, confirm, dialog, EARLY_LOG, field, inNewPage, loaded, open, page, row, scenario, see,
-  shownCommand,
+  app, checkAccessibility, click, confirm, dialog, EARLY_LOG, field, inNewPage, JARGON, loaded, open, page, row,
+  scenario, see, shownCommand,
 } from './browser';
 import { createToken, grain, read, scrapctl, settingsOf, shell } from './cluster';
 
@@ -46,8 +46,8 @@ async function visitAll(label: string, inEach?: () => Promise<unknown>): Promise
 const ROLES = [
   {
     options: ['--owner', 'ana'],
-    sections: 'Overview Grains Activity Settings',
-    tabs: 'Summary Logs Terminal Snapshots and backups Manifest History',
+    sections: 'Overview Settings',
+    tabs: 'Summary Logs Terminal Snapshots and backups',
     buttons: 'Restart… Stop…',
   },
   {
@@ -72,10 +72,31 @@ for (const [at, { options, ...expected }] of ROLES.entries()) {
     const sections = await visitAll('Main', () => visitAll('Settings').then(() => visitAll('Activity')));
     await open('grains/wiki');
     const buttons = await page.locator('.head button').allInnerTexts();
-    const tabs = await visitAll('Grain');
+    const tabs = await visitAll('Details');
     assert.deepEqual({ sections: sections.join(' '), tabs: tabs.join(' '), buttons: buttons.join(' ') }, expected);
   }));
 }
+
+scenario('family_member_reads_no_term_of_the_cluster_and_no_command', () => inNewPage(async () => {
+  const checkWords = async () => assert.doesNotMatch(await page.locator('body').innerText(), JARGON);
+  await openNode();
+  await signIn(await createToken('member', '--owner', 'ana'));
+  await app('wiki').waitFor();
+  assert.equal(await page.locator('.app').count(), 1);
+  await checkAccessibility();
+  await visitAll('Main', checkWords);
+  await open('grains/wiki');
+  await checkAccessibility();
+  await visitAll('Details', checkWords);
+  await click('Restore…');
+  await dialog().locator('.steps').waitFor();
+  await checkWords();
+  await click('Cancel', dialog());
+  await click('Restart…');
+  await click('Restart now', dialog());
+  await see('Succeeded', dialog());
+  await checkWords();
+}));
 
 scenario('limited_operator_creates_a_grain_with_its_labels', () => inNewPage(async () => {
   await openNode();

@@ -8,6 +8,8 @@ import { folder, shell, startCluster, startProxy, stopCluster, until, WAIT_LIMIT
 export const [DESKTOP, PHONE] = [{ width: 1440, height: 900 }, { width: 360, height: 740 }];
 /** Markup, quotes for a shell, and right-to-left text with a character that reverses the direction. */
 export const HOSTILE = `<img src=x onerror=alert(1)> it's $(id) "שלום" \u202eabc`;
+/** What a family member must not read. */
+export const JARGON = /grain|epoch|fenced|scrapctl|voter|leader/i;
 const USAGE_ERROR = 2;
 /** A dialog repeats its dry run, so the real request can overtake one and remove its object. */
 const LATE_DRY_RUN = /status of 404 .*[?&]dryRun=true/;

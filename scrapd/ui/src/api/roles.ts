@@ -66,6 +66,11 @@ const REQUIREMENTS = {
 
 export type Permission = keyof typeof REQUIREMENTS;
 
+/** Returns whether the user is a family member, who gets no terms of the cluster and no commands. */
+export function isMember(): boolean {
+  return session.value?.user?.role === 'owner';
+}
+
 export function may(permission: Permission): boolean {
   const user = session.value?.user;
   if (!user) return false;

@@ -61,7 +61,7 @@ function PutBack(entry: EntryProps) {
     const content = await response.blob();
     report('Keeping the present state as a snapshot');
     const snapshot = await keepSnapshot(source.grain);
-    report('Writing it into the grain');
+    report(`Writing it into ${source.grain}`);
     const query = isArchive ? { path: folder, unpack: true } : { path: pathOf(entry) };
     await send(new Request(withQuery(`/v1/grains/${source.grain}/upload`, query), {
       method: 'POST', body: content, headers: { 'content-type': 'application/octet-stream' },
@@ -74,11 +74,11 @@ function PutBack(entry: EntryProps) {
       button="Put it back"
       command={putBackCommand(entry)} run={run}
       effects={{
-        downtime: ['None', 'The grain is not stopped'],
+        downtime: ['None', `${source.grain} is not stopped`],
         loss: ['Files of the same name', 'They are replaced, and kept only in a snapshot'],
       }}>
       <p><code><bdi>{visible(pathOf(entry))}</bdi></code></p>
-      <p class="dim">The data pass through this browser. For large folders, use the command.</p>
+      <p class="dim">The data passes through this browser, which is slow for large folders.</p>
     </Action>
   );
 }

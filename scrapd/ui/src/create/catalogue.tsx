@@ -50,7 +50,7 @@ export function CatalogueSearch({ name, hasDraft, onChosen }: SearchProps) {
           <>
             <div class="row">
               <TextField label="Grain name" value={name} help="Optional. The host name begins with it" />
-              <TextField label="Owner" value={owner} help="Optional, for the instance of one user" />
+              <TextField label="Owner" value={owner} help="Optional: the family member who gets this instance" />
             </div>
             <p>From <code><bdi>{found.value.source}</bdi></code></p>
           </>

@@ -5,7 +5,7 @@ import { OperationDialog } from '../actions/progress';
 import { Update } from '../actions/update';
 import { Events } from '../activity/events';
 import { api, body } from '../api/client';
-import { may } from '../api/roles';
+import { isMember, may } from '../api/roles';
 import type { Grain } from '../api/types';
 import { ManifestEditor } from '../create/editor';
 import { isLive } from '../live/connection';
@@ -17,11 +17,12 @@ import { Head, Loaded, Tabs } from '../parts/layout';
 import { LabelList, Name, Names, Sentence } from '../parts/text';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
+import { troubleOf } from './card';
 import { Addresses, OpenButton } from './links';
 import { Log } from './log';
 import { SnapshotsAndBackups } from './snapshots';
 import { isOffline, isVolume, shownState } from './status';
-import { Summary } from './summary';
+import { MemberSummary, Summary } from './summary';
 import { TerminalTab } from './terminal';
 import { usedSpace } from './volumes';
 
@@ -62,9 +63,11 @@ function Actions({ grain }: { grain: Grain }) {
 function HeadFacts({ grain }: { grain: Grain }) {
   const { metadata, spec, status } = grain;
   const { node, started, state, movingTo } = status;
+  const addresses = <Addresses grain={grain} limit={LISTED_ADDRESSES} />;
+  if (isMember()) return addresses;
   return (
     <>
-      <Addresses grain={grain} limit={LISTED_ADDRESSES} />
+      {addresses}
       {node && (
         <span>
           On {may('readNodes') ? <Name kind="nodes" name={node} /> : node}
@@ -85,18 +88,20 @@ function HeadFacts({ grain }: { grain: Grain }) {
   );
 }
 
-function Notes({ grain: { metadata, spec, status: { outlook, waiting, operation, updates } } }: { grain: Grain }) {
+function Notes({ grain }: { grain: Grain }) {
+  const { metadata, spec, status: { waiting, operation, updates } } = grain;
   const show = (id: string) => openDialog(<OperationDialog id={id} title={`Operation on ${metadata.name}`} />);
-  const reason = outlook ?? waiting?.reason;
+  const reason = troubleOf(grain);
+  const hint = !isMember() && waiting?.hint;
   return (
     <>
       {reason && (
         <div class="note warn">
           <Mark tone="warn" />
-          <div><b><Sentence text={reason} /></b>{waiting?.hint && <p><Sentence text={waiting.hint} /></p>}</div>
+          <div><b><Sentence text={reason} /></b>{hint && <p><Sentence text={hint} /></p>}</div>
         </div>
       )}
-      {spec.app?.incoming && (
+      {spec.app?.incoming && !isMember() && (
         <div class="note warn">
           <Mark tone="warn" />
           <div>
@@ -127,6 +132,7 @@ function Content({ grain }: { grain: Grain }) {
   const [{ name, id }, [tone, word], hasProgram] = [grain.metadata, shownState(grain), !isVolume(grain)];
   const volume = useResource(volumes).data?.find((it) => it.metadata.id === id);
   const source = hasProgram ? grain : volume;
+  const summary = () => (isMember() ? <MemberSummary grain={grain} /> : <Summary grain={grain} />);
   const manifest = () => source && <ManifestEditor title="Manifest" text={manifestOf(source)} canEdit={may('apply')} />;
   return (
     <>
@@ -135,8 +141,8 @@ function Content({ grain }: { grain: Grain }) {
         <Actions grain={grain} />
       </Head>
       <Notes grain={grain} />
-      <Tabs base={`/ui/grains/${name}`} label="Grain" tabs={[
-        { id: '', title: 'Summary', content: () => <Summary grain={grain} /> },
+      <Tabs base={`/ui/grains/${name}`} label="Details" tabs={[
+        { id: '', title: 'Summary', content: summary },
         {
           id: 'logs', title: 'Logs', isShown: hasProgram && may('readLogs'),
           content: () => <Log kind="grains" name={name} />,
@@ -149,8 +155,11 @@ function Content({ grain }: { grain: Grain }) {
           id: 'snapshots', title: <>Snapshots<span class="wide"> and backups</span></>, isShown: may('readSnapshots'),
           content: () => <SnapshotsAndBackups grain={grain} />,
         },
-        { id: 'manifest', title: 'Manifest', content: manifest },
-        { id: 'history', title: 'History', isShown: may('readEvents'), content: () => <Events grain={name} /> },
+        { id: 'manifest', title: 'Manifest', isShown: !isMember(), content: manifest },
+        {
+          id: 'history', title: 'History', isShown: may('readEvents') && !isMember(),
+          content: () => <Events grain={name} />,
+        },
       ]} />
     </>
   );

@@ -17,6 +17,7 @@ import { ProxySteps } from '../proxy/steps';
 import { scrapctl } from '../text/command';
 import { age, bytesOf, size, span } from '../text/format';
 import { grainAnswers } from './answers';
+import { Safety } from './card';
 import { Downtime } from './downtime';
 import { LatestOutput } from './log';
 import { Orphans } from './orphans';
@@ -157,6 +158,16 @@ function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) 
         </p>
       )}
     </Card>
+  );
+}
+
+export function MemberSummary({ grain }: { grain: Grain }) {
+  const { metadata: { name }, spec: { app }, status: { state } } = grain;
+  return (
+    <>
+      <Card title="Your data"><div class="fields"><Safety grain={grain} /></div></Card>
+      {app && ['running', 'unhealthy'].includes(state) && <Services name={name} app={app} />}
+    </>
   );
 }
 

@@ -26,7 +26,7 @@ function Screen({ target }: { target: SessionTarget }) {
       {end?.problem ? <ProblemNote problem={end.problem} /> : (
         <p class="remark" role="status">
           {end ? `The session has ended${end.status == null ? '' : ` with the status ${end.status}`}.`
-            : 'Shift+Tab leaves the terminal. The session ends when you open another tab of the grain.'}
+            : 'Shift+Tab leaves the terminal. The session ends when you open another tab.'}
         </p>
       )}
     </>

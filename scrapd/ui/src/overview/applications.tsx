@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals';
 import { checkForUpdates } from '../actions/update';
 import { problemOf, type ShownProblem } from '../api/client';
-import { may } from '../api/roles';
+import { isMember, may } from '../api/roles';
 import type { Grain } from '../api/types';
 import { ApplicationCard } from '../grains/card';
 import { urgency } from '../grains/status';
@@ -15,7 +15,7 @@ const LISTED = 24;
 export function Applications({ all }: { all: Grain[] }) {
   const [isChecking, problem] = [useSignal(false), useSignal<ShownProblem>()];
   const ranked = all.map((grain) => ({ grain, rank: urgency(grain) })).sort((a, b) => b.rank - a.rank);
-  const shown = ranked.slice(0, LISTED).map((it) => it.grain);
+  const shown = ranked.slice(0, isMember() ? undefined : LISTED).map((it) => it.grain);
   const check = async () => {
     isChecking.value = true;
     problem.value = await checkForUpdates(shown).then(() => undefined, problemOf);
@@ -26,7 +26,7 @@ export function Applications({ all }: { all: Grain[] }) {
       <header>
         <h2>Applications</h2>
         <div class="aside">
-          {all.length > LISTED && <a href="/ui/grains">All {count(all.length, 'application')}</a>}
+          {all.length > shown.length && <a href="/ui/grains">All {count(all.length, 'application')}</a>}
           {may('pull') && shown.some((it) => it.spec.app) && (
             <button type="button" class="btn" disabled={isChecking.value || !isLive.value} onClick={() => void check()}>
               {isChecking.value ? 'Checking…' : 'Check for updates'}

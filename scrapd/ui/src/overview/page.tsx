@@ -1,10 +1,9 @@
 // The overview: one sentence, the problems and the applications. The forecast and the cluster follow below.
 import { EventFeed } from '../activity/events';
-import { may } from '../api/roles';
+import { isMember, may } from '../api/roles';
 import type { Cluster, Grain } from '../api/types';
 import { Orphans } from '../grains/orphans';
 import { Routes } from '../grains/routes';
-import { urgency } from '../grains/status';
 import { VolumesCard } from '../grains/volumes';
 import { isLive } from '../live/connection';
 import { cluster, forecast, grains, routes, volumes } from '../live/lists';
@@ -39,11 +38,9 @@ function Hero({ all, view }: { all: Grain[]; view?: Cluster }) {
   if (!isLive.value || (view && !view.leader)) {
     return <div class="hero"><h1>The present state is unknown.</h1><Badge tone="bad">Outdated</Badge></div>;
   }
-  const problems = view ? view.reasons.length : all.filter((it) => urgency(it) >= 2).length;
+  const problems = view?.reasons.length ?? 0;
   const calm = all.length === 0 ? 'No application exists yet.' : 'No problem is reported.';
-  const needs = view
-    ? count(problems, 'problem needs', 'problems need')
-    : count(problems, 'grain needs', 'grains need');
+  const needs = count(problems, 'problem needs', 'problems need');
   return (
     <div class="hero">
       <h1>{runningSentence(all, view)} <span>{problems > 0 ? `${needs} you.` : view && calm}</span></h1>
@@ -73,6 +70,16 @@ function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
   );
 }
 
+function MemberContent({ all }: { all: Grain[] }) {
+  return (
+    <>
+      <Hero all={all} />
+      {all.length > 0 && <Applications all={all} />}
+      <VolumesCard rows={useResource(volumes).data ?? []} />
+    </>
+  );
+}
+
 export function OverviewPage() {
   const [all, view] = [useResource(grains), useResource(cluster)];
   useResource(forecast);
@@ -80,6 +87,6 @@ export function OverviewPage() {
   const show = (list: Grain[]) =>
     may('readCluster')
       ? <Loaded from={view}>{(it) => <Content all={list} view={it} />}</Loaded>
-      : <Content all={list} />;
+      : isMember() ? <MemberContent all={list} /> : <Content all={list} />;
   return <Loaded from={all}>{show}</Loaded>;
 }

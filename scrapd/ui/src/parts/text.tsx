@@ -1,15 +1,17 @@
 // Shows text of the API and of users. It always stays text, and cannot change the direction of the text around it.
 import { useState } from 'preact/hooks';
 import type { ShownProblem } from '../api/client';
+import { isMember } from '../api/roles';
 import type { Labels } from '../api/types';
 import { knownNames } from '../live/lists';
-import { capital, dayAndClock, visible } from '../text/format';
+import { capital, dayAndClock, inPlainWords, visible } from '../text/format';
 import { Icon, Mark } from './icon';
 
 const TIMESTAMP = /\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g;
 
 /** Shows a sentence of the API, with local times. Text in backticks becomes code, and stays as it is. */
-export function Sentence({ text }: { text: string }) {
+export function Sentence(props: { text: string }) {
+  const text = isMember() ? inPlainWords(props.text) : props.text;
   const beginsWithName = text.startsWith('scrap') || knownNames.peek().has(/^[\w-]*/.exec(text)?.[0] ?? '');
   const local = (time: string) => (Number.isNaN(Date.parse(time)) ? time : dayAndClock(time));
   const parts = (beginsWithName ? text : capital(text)).split(/`([^`]*)`|(\bscrapctl [^`;,]*$)/);
@@ -53,6 +55,7 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
 
 /** Shows a command. Of a command with input, it shows the first line and copies all. */
 export function Command({ text }: { text: string }) {
+  if (isMember()) return null;
   // A line must not break at the hyphens of an option.
   const words = visible(text).replace(/( <<'EOF_*')\n.*/s, '$1 …').split(/( +)/);
   return (

@@ -41,7 +41,7 @@ function Session() {
       <Facts facts={[
         ['User', <bdi>{user?.name}</bdi>],
         ['Role', user?.role],
-        ['Only grains with', Object.keys(user?.grains ?? {}).length > 0 && <LabelList labels={user?.grains} />],
+        ['Limited to', Object.keys(user?.grains ?? {}).length > 0 && <LabelList labels={user?.grains} />],
         ['Node', info.value && `${info.value.node}, version ${info.value.version}`],
         ['Third-party code', <a href="/ui/licences.txt">Licences</a>],
       ]} />

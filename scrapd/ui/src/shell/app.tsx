@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { LocationProvider, useLocation } from 'preact-iso';
 import { ActivityPage } from '../activity/page';
 import { isRejected } from '../api/client';
-import { may } from '../api/roles';
+import { isMember, may } from '../api/roles';
 import { session } from '../api/session';
 import { FilesPage } from '../backups/files';
 import { BackupsPage } from '../backups/page';
@@ -22,7 +22,9 @@ import { SignIn } from './sign-in';
 function screenOf(section: string, name: string | undefined): ComponentChildren {
   switch (section) {
     case '': return <OverviewPage />;
-    case 'grains': return name ? <GrainPage key={name} name={name} /> : <GrainsPage />;
+    case 'grains':
+      if (name) return <GrainPage key={name} name={name} />;
+      return isMember() ? <OverviewPage /> : <GrainsPage />;
     case 'new': return may('create') && <NewGrainPage />;
     case 'files': return may('readFiles') && <FilesPage />;
     case 'orphans': return name && may('readOrphans') && <OrphanPage key={name} id={name.replace('%40', '@')} />;

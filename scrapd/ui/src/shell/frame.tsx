@@ -1,6 +1,7 @@
 // The frame around every screen: navigation, the state of the connection, and the dialog.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef } from 'preact/hooks';
+import { isMember } from '../api/roles';
 import type { Node } from '../api/types';
 import { needsAttention } from '../backups/status';
 import { connection, info, isLive, watchCluster } from '../live/connection';
@@ -54,19 +55,20 @@ function OtherNodes() {
 function Outdated() {
   const { kind, stateAt } = connection.value;
   const node = info.value ? `Node ${info.value.node}` : 'The node';
+  const fault = kind === 'no-leader' ? 'has no contact with a leader' : 'does not answer';
   return (
     <div class="note bad">
       <Mark tone="bad" />
       <div>
         <b role="alert">
-          {kind === 'no-leader' ? `${node} has no contact with a leader.` : `${node} does not answer.`}
+          {isMember() ? 'Some of the machines that run your applications cannot be reached.' : `${node} ${fault}.`}
         </b>
         <p>
           This is the last known state
           {stateAt === undefined
             ? '. Its age is unknown'
             : ` of ${dayAndClock(stateAt)}, which is ${age(stateAt)} old`}.
-          {kind === 'no-leader' ? WITHOUT_MAJORITY : ' The page keeps trying.'}
+          {kind === 'no-leader' && !isMember() ? WITHOUT_MAJORITY : ' The page keeps trying.'}
         </p>
         {kind === 'unreachable' && <OtherNodes />}
       </div>
@@ -76,7 +78,7 @@ function Outdated() {
 
 function Pulse() {
   const node = info.value?.node;
-  const text = { live: `Live, from ${node ?? ''}`, 'no-leader': 'No leader', unreachable: 'No connection' };
+  const text = { live: `Live, from ${node ?? ''}`, 'no-leader': 'Outdated', unreachable: 'No connection' };
   const { kind, stateAt } = connection.value;
   if (kind === 'live' && stateAt === undefined) return <span class="live waiting">Connecting</span>;
   return <span class={`live ${kind === 'live' ? '' : 'lost'}`}>{text[kind]}</span>;
@@ -99,7 +101,8 @@ function watchKeys(): () => void {
 export function Frame({ section, name, children }: { section: string; name?: string; children: ComponentChildren }) {
   useEffect(watchCluster, []);
   useEffect(watchKeys, []);
-  const current = BELOW_GRAINS[section] ? 'grains' : section;
+  const isBelowGrains = section === 'grains' || section in BELOW_GRAINS;
+  const current = !isBelowGrains ? section : isMember() ? '' : 'grains';
   const title = allowedSections().find((it) => it.id === current)?.title ?? 'Not found';
   const detail = BELOW_GRAINS[section] ?? (['grains', 'nodes'].includes(section) ? name : undefined);
   const clusterName = info.value?.cluster;

@@ -30,7 +30,7 @@ export function Jump() {
   return (
     <form class="jump" onSubmit={onSubmit(openFirst)}>
       <DialogTitle>Jump to</DialogTitle>
-      <div class="fields"><Search label="Screen, grain or node" value={text} onInput={setText} /></div>
+      <div class="fields"><Search label="Name" value={text} onInput={setText} /></div>
       {found.map((it) => (
         <a key={it.id} href={`/ui/${it.id}`} onClick={closeDialog}><Icon name={it.icon} />{it.title}</a>
       ))}

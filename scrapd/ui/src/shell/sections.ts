@@ -1,5 +1,5 @@
 // The sections of the main navigation.
-import { may, type Permission } from '../api/roles';
+import { isMember, may, type Permission } from '../api/roles';
 import type { IconName } from '../parts/icon';
 
 export interface Section {
@@ -19,5 +19,5 @@ const SECTIONS: Section[] = [
 ];
 
 export function allowedSections(): Section[] {
-  return SECTIONS.filter((it) => !it.needs || may(it.needs));
+  return SECTIONS.filter((it) => (isMember() ? ['', 'settings'].includes(it.id) : !it.needs || may(it.needs)));
 }

@@ -59,6 +59,11 @@ export function SignIn() {
       {isRejected.value && session.value?.user && <p role="status">Your session has ended.</p>}
       {sessionProblem.value && <ProblemNote problem={sessionProblem.value} />}
       {session.value?.provider && <Provider />}
+      <Card title="With a link">
+        <div class="fields">
+          <p>Ask the person who runs your applications for a link. They create it in Settings, under Family.</p>
+        </div>
+      </Card>
       <Card title="From a terminal">
         <div class="fields">
           <div><p>Open the dashboard, already signed in:</p><Command text="scrapctl ui" /></div>

@@ -88,3 +88,11 @@ export function highest<T>(items: T[], value: (item: T) => number): T | undefine
 export function visible(text: string): string {
   return text.replace(/[\u202a-\u202e\u2066-\u2069]/g, (it) => `\\u${it.charCodeAt(0).toString(16)}`);
 }
+
+/** Returns a sentence of the API without its commands, and with everyday words for the terms of the cluster. */
+export function inPlainWords(text: string): string {
+  return text.split('; ').filter((it) => !/\bscrap(ctl|d) /.test(it)).join('; ')
+    .replace(/(,| in| of)? epoch \d+/g, '')
+    .replace(/(?<![\w`/-])(a )?grain(?=s?(?![\w`/-]))/g, (_, article) => (article ? 'an application' : 'application'))
+    .replace(/\b(is|was) fenced\b/g, '$1 offline');
+}
