@@ -31,11 +31,21 @@ scenario('page_explains_the_loss_of_its_node', async () => {
   await see(victim, page.getByRole('region', { name: 'Problems' }));
   await until('another node serves the page', async () => (await servingNode()) !== victim);
   await see('down', app('ledger'));
+  const problems = page.getByRole('region', { name: 'Problems' });
+  await click(`Confirm that ${victim} is off`, problems);
+  await click('Cancel', dialog());
+  await until('the node is one problem', async () => (await problems.getByRole('listitem').count()) === 1);
+  await see('1 problem needs you');
+  await see(/\d consequences/, problems);
+  await see(/^ledger may be down because/, problems);
+  await see(/^ledger may be down because/, app('ledger'));
+  assert.doesNotMatch(await problems.innerText(), /scrapctl/);
   await checkAccessibility();
 }, OUTAGE);
 
 scenario('failover_shows_its_loss_before_its_button', async () => {
   await click('Details', app('ledger'));
+  await see(/^ledger may be down because/, page.locator('.note'));
   await click('Fail over…');
   await field('Accepted loss').fill('1h');
   await field(`I have verified that ${victim} is off`).check();
@@ -95,6 +105,9 @@ scenario('page_shows_the_age_of_its_state_without_a_majority', async () => {
   await see(/last known state of .* old/);
   await see('The present state is unknown');
   await see(/^(was |unknown)/, app('wiki'));
+  await see(`Node ${victim} does not answer`, page.locator('.note.bad'));
+  await see('unreachable', row(victim, card('Nodes')));
+  assert.equal(await page.locator('.note.bad').count(), 1);
   assert.equal(await page.getByText('would return').count(), 0);
   await checkAccessibility();
 

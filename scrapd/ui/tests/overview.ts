@@ -119,6 +119,22 @@ scenario('reason_leads_to_the_log_of_a_failing_grain', async () => {
   await scrapctl('rm', 'broken', '--purge', '--yes');
 });
 
+scenario('failed_backup_has_a_short_title_and_buttons_instead_of_commands', async () => {
+  const message = 'backups of wiki to target disk fail: node ada: restic: no config file;'
+    + ' hint: mount the disk. If it is new, create the repository: `scrapctl target init disk`';
+  const [subjects, hint] = [['targets/disk', 'grains/wiki'], 'scrapctl target info disk'];
+  const findings = [{ code: 'backups-failing', severity: 'warning', subjects, message, hint }];
+  await answer('/v1/cluster', { ...(await read<Schemas['ClusterView']>('/v1/cluster')), findings });
+  await open('');
+  const problems = page.getByRole('region', { name: 'Problems' });
+  assert.equal(await problems.locator('b').innerText(), 'Backups of wiki to target disk fail');
+  assert.doesNotMatch(await problems.innerText(), /scrapctl/);
+  await checkAccessibility();
+  await click('Create the repository', problems);
+  await confirm('Create now', 'is requested');
+  await page.unrouteAll();
+});
+
 scenario('keyboard_reaches_a_grain_and_its_dialog', async () => {
   await page.keyboard.press('Control+k');
   await page.keyboard.type('wik');

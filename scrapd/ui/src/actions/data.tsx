@@ -106,3 +106,28 @@ export function RestoreBackup({ status, backup }: { status: BackupStatus; backup
     </Action>
   );
 }
+
+export function VerifyTarget({ name }: { name: string }) {
+  const run = async () => {
+    await api.POST('/v1/targets/{name}/verify', named(name));
+    return done('The verification is requested. The list of targets shows its result.');
+  };
+  return (
+    <Action title={`Verify ${name}`} button="Verify now" command={scrapctl('target', 'verify', name)} run={run}>
+      <p>All data on the target are read, and compared with their checksums.</p>
+    </Action>
+  );
+}
+
+export function InitTarget({ name }: { name: string }) {
+  const run = async () => {
+    await api.POST('/v1/targets/{name}/init', named(name));
+    return done('The repository is requested. The list of targets shows the result.');
+  };
+  return (
+    <Action title={`Create the repository of ${name}`} button="Create now" command={scrapctl('target', 'init', name)}
+      run={run}>
+      <p>Mount the disk first. An existing repository stays as it is, and a new one gets backups at once.</p>
+    </Action>
+  );
+}

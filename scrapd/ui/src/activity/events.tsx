@@ -1,5 +1,6 @@
 // The events of the cluster or of a grain.
 import { useSignal } from '@preact/signals';
+import { Hint } from '../actions/hint';
 import { api, body } from '../api/client';
 import type { ClusterEvent } from '../api/types';
 import { useRead } from '../live/resource';
@@ -59,7 +60,7 @@ export function Events({ grain }: { grain?: string }) {
     (!onlyProblems.value || it.severity !== 'info')
       && `${it.topic} ${it.message}`.toLowerCase().includes(search.value.toLowerCase());
   const message = (it: ClusterEvent) => (
-    <><Message event={it} />{it.hint && <p class="dim"><Sentence text={it.hint} /></p>}</>
+    <><Message event={it} />{it.hint && <p class="dim"><Hint text={it.hint} /></p>}</>
   );
   return (
     <section class="card">

@@ -1,6 +1,8 @@
 // The backup targets.
-import { Action, done } from '../actions/action';
-import { api, body, named } from '../api/client';
+import { Action } from '../actions/action';
+import { VerifyTarget } from '../actions/data';
+import { Hint } from '../actions/hint';
+import { api, body } from '../api/client';
 import type { Target } from '../api/types';
 import { nodes, targets } from '../live/lists';
 import { useResource } from '../live/resource';
@@ -36,28 +38,16 @@ function TargetState({ target: { spec, status } }: { target: Target }) {
   const { verifications = [], failure, failing, busy, job, disk, lastBackup, notices = [] } = status;
   const damage = verifications.find((it) => it.damage)?.damage;
   const error = damage ?? failure?.error ?? verifications.find((it) => it.failure)?.failure?.error;
-  const hint = error?.hint && <>. <Sentence text={error.hint} /></>;
+  const hint = error?.hint && <>. <Hint text={error.hint} /></>;
   if (error) return <State tone={damage ? 'bad' : 'warn'}><Sentence text={error.what} />{hint}</State>;
   if (failing.length > 0) return <State tone="warn">The backups of {count(failing.length, 'grain')} fail</State>;
   if (busy) return <State tone="plan"><Sentence text={job ?? 'busy'} />{disk && `. Do not unplug ${disk}`}</State>;
   if (notices.length > 0) {
     return notices.map((it) => (
-      <p key={it.code}><State tone="warn"><Sentence text={it.message} />. <Sentence text={it.hint ?? ''} /></State></p>
+      <p key={it.code}><State tone="warn"><Sentence text={it.message} />. <Hint text={it.hint ?? ''} /></State></p>
     ));
   }
   return lastBackup ? <State tone="ok">Last backup {ago(lastBackup)}</State> : <State tone="dim">No backup yet</State>;
-}
-
-function Verify({ name }: { name: string }) {
-  const run = async () => {
-    await api.POST('/v1/targets/{name}/verify', named(name));
-    return done('The verification is requested. The list of targets shows its result.');
-  };
-  return (
-    <Action title={`Verify ${name}`} button="Verify now" command={scrapctl('target', 'verify', name)} run={run}>
-      <p>All data on the target are read, and compared with their checksums.</p>
-    </Action>
-  );
 }
 
 function RecoveryKey() {
@@ -80,7 +70,9 @@ export function Targets() {
     return last ? ago(last) : 'never';
   };
   const verify = ({ metadata: { name } }: Target) => (
-    <ActionButton needs="verifyTarget" kind="small" about={name} dialog={<Verify name={name} />}>Verify…</ActionButton>
+    <ActionButton needs="verifyTarget" kind="small" about={name} dialog={<VerifyTarget name={name} />}>
+      Verify…
+    </ActionButton>
   );
   return (
     <Objects kind="target" from={all} buttons={verify} complete={withPolicies} form={<NewTarget />}

@@ -1,6 +1,7 @@
 // The page of a grain or a volume: its heading with the actions, and its tabs.
 import { RestoreSnapshot } from '../actions/data';
 import { Clone, FailOver, Move, Remove, Restart, Start, Stop } from '../actions/grain';
+import { Hint } from '../actions/hint';
 import { OperationDialog } from '../actions/progress';
 import { Update } from '../actions/update';
 import { Events } from '../activity/events';
@@ -92,13 +93,12 @@ function Notes({ grain }: { grain: Grain }) {
   const { metadata, spec, status: { waiting, operation, updates } } = grain;
   const show = (id: string) => openDialog(<OperationDialog id={id} title={`Operation on ${metadata.name}`} />);
   const reason = troubleOf(grain);
-  const hint = !isMember() && waiting?.hint;
   return (
     <>
       {reason && (
         <div class="note warn">
           <Mark tone="warn" />
-          <div><b><Sentence text={reason} /></b>{hint && <p><Sentence text={hint} /></p>}</div>
+          <div><b><Sentence text={reason} /></b>{waiting?.hint && <p><Hint text={waiting.hint} /></p>}</div>
         </div>
       )}
       {spec.app?.incoming && !isMember() && (

@@ -1,6 +1,7 @@
 // The first tab of a grain: its answers, the places of its data, its conditions, services, usage and downtime.
 import type { ComponentChildren } from 'preact';
 import { Action, finished } from '../actions/action';
+import { Hint } from '../actions/hint';
 import { api, body, named } from '../api/client';
 import { may } from '../api/roles';
 import type { Grain, Schemas } from '../api/types';
@@ -90,7 +91,7 @@ function Conditions({ grain }: { grain: Grain }) {
       <ul class="checks">
         {status.conditions.filter((it) => it.type !== 'Healthy' || !isVolume(grain)).map((it) => (
           <Check key={it.type} tone={toneOf(it)} title={titleOf(it)}>
-            <Sentence text={it.message} />{it.hint && <>. <Sentence text={it.hint} /></>}
+            <Sentence text={it.message} />{it.hint && <>. <Hint text={it.hint} /></>}
           </Check>
         ))}
         {status.limitsError && <Check tone="dim" title="Without limits"><Sentence text={status.limitsError} /></Check>}

@@ -1,4 +1,5 @@
 // The table of nodes.
+import { Hint } from '../actions/hint';
 import { AddNode } from '../actions/node';
 import { api, body } from '../api/client';
 import type { Node, Schemas } from '../api/types';
@@ -91,7 +92,7 @@ function Quorum() {
   return (
     <Card title="Majority">
       <ul class="checks">
-        <Check tone={tone} title={title}><Sentence text={nextLoss} />{hint && <>. <Sentence text={hint} /></>}</Check>
+        <Check tone={tone} title={title}><Sentence text={nextLoss} />{hint && <>. <Hint text={hint} /></>}</Check>
         {upgrades?.map((it) => (
           <Check key={it.version} tone="dim" title={`Upgrade ${it.nodes.join(', ')} to ${it.version}`}>
             These functions wait for it: {it.functions.join(', ')}

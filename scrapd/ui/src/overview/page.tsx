@@ -16,6 +16,7 @@ import { overviewAnswers } from './answers';
 import { Applications } from './applications';
 import { Forecast } from './forecast';
 import { NextSteps } from './next-steps';
+import { problemsOf } from './problems';
 import { Notices, Reasons } from './reasons';
 
 const HEALTH_TONES = { healthy: 'ok', degraded: 'warn', critical: 'bad' } as const;
@@ -34,11 +35,14 @@ function runningSentence(all: Grain[], view?: Cluster): string {
   return `${wanted === all.length && wanted > 1 ? 'All ' : ''}${count(wanted, 'application')} ${verb}.`;
 }
 
-function Hero({ all, view }: { all: Grain[]; view?: Cluster }) {
-  if (!isLive.value || (view && !view.leader)) {
+function isKnown(view?: Cluster): boolean {
+  return isLive.value && (!view || Boolean(view.leader));
+}
+
+function Hero({ all, view, problems = 0 }: { all: Grain[]; view?: Cluster; problems?: number }) {
+  if (!isKnown(view)) {
     return <div class="hero"><h1>The present state is unknown.</h1><Badge tone="bad">Outdated</Badge></div>;
   }
-  const problems = view?.reasons.length ?? 0;
   const calm = all.length === 0 ? 'No application exists yet.' : 'No problem is reported.';
   const needs = count(problems, 'problem needs', 'problems need');
   return (
@@ -52,10 +56,12 @@ function Hero({ all, view }: { all: Grain[]; view?: Cluster }) {
 function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
   const [failures, names] = [useResource(forecast), useResource(routes)];
   const allVolumes = useResource(volumes).data ?? [];
+  // Without a leader, the frame shows the one problem that causes all others.
+  const problems = view && isKnown(view) ? problemsOf(view, all) : [];
   return (
     <>
-      <Hero all={all} view={view} />
-      {view && <Reasons view={view} all={all} />}
+      <Hero all={all} view={view} problems={problems.length} />
+      <Reasons problems={problems} all={all} />
       {all.length > 0 ? <Applications all={all} /> : view && <NextSteps view={view} />}
       <Orphans rows={[...all, ...allVolumes].flatMap((it) => it.status.orphans ?? [])} />
       {all.length > 0 && <Answers answers={overviewAnswers(all, failures)} />}
@@ -65,7 +71,7 @@ function Content({ all, view }: { all: Grain[]; view?: Cluster }) {
       <div class="two"><Routes from={names} />{may('readEvents') && <EventFeed />}</div>
       <VolumesCard rows={allVolumes} />
       {may('readNodes') && <NodesCard />}
-      {view && <Notices view={view} all={all} />}
+      {view && isKnown(view) && <Notices view={view} all={all} />}
     </>
   );
 }

@@ -1,6 +1,7 @@
 // The findings of the cluster, each with the buttons that help.
 import { BackUp } from '../actions/data';
-import { FailOver, Restart } from '../actions/grain';
+import { Restart } from '../actions/grain';
+import { buttonFor, Hint } from '../actions/hint';
 import { Arm } from '../actions/node';
 import { may } from '../api/roles';
 import type { Cluster, Finding, Grain, Stored } from '../api/types';
@@ -11,16 +12,13 @@ import { Icon, Mark, SEVERITY_TONES } from '../parts/icon';
 import { Card } from '../parts/layout';
 import { Command, Sentence } from '../parts/text';
 import { ago, count } from '../text/format';
+import { partsOf, type Problem, subjectsOf } from './problems';
 
-const LISTED_REASONS = 4;
+const [LISTED_REASONS, LISTED_GRAINS] = [4, 5];
 
 interface FindingProps {
   finding: Finding;
   all: Grain[];
-}
-
-function subjectsOf({ subjects }: Finding, kind: string): string[] {
-  return subjects.filter((it) => it.startsWith(`${kind}/`)).map((it) => it.slice(kind.length + 1));
 }
 
 /** Returns the text and the path of the screen that explains a finding. */
@@ -59,52 +57,73 @@ function Remedy({ finding, all }: FindingProps) {
         </ActionButton>
       );
     default:
-      return only?.status.state === 'lost' && (
-        <ActionButton needs="failOver" kind="main" dialog={<FailOver grain={only} />}>Fail over…</ActionButton>
-      );
+      return undefined;
   }
 }
 
-function Reason({ finding, all }: FindingProps) {
-  const { severity, message, hint, since } = finding;
-  const tone = SEVERITY_TONES[severity];
-  const link = linkOf(finding, all);
+/** States for each grain on a dead node what happens next. */
+function Outlooks({ finding, all }: FindingProps) {
+  const names = subjectsOf(finding, 'grains');
+  const down = all.filter((it) => names.includes(it.metadata.name));
+  const hint = down.find((it) => it.status.waiting?.hint)?.status.waiting?.hint;
+  return (
+    <>
+      {down.slice(0, LISTED_GRAINS).map(({ metadata: { name }, status }) => (
+        <p key={name} class="outlook"><Sentence text={status.outlook ?? `${name} is down.`} /></p>
+      ))}
+      {down.length > LISTED_GRAINS && <p>{count(down.length - LISTED_GRAINS, 'more is', 'more are')} down.</p>}
+      {hint && <p><Hint text={hint} /></p>}
+    </>
+  );
+}
+
+function Reason({ problem: { cause: finding, consequences }, all }: { problem: Problem; all: Grain[] }) {
+  const { severity, code, hint, since } = finding;
+  const [tone, link, { title, advice, output }] = [SEVERITY_TONES[severity], linkOf(finding, all), partsOf(finding)];
   const command = hint && /^scrapctl( [\w@./:=-]+)+$/.test(hint) ? hint : undefined;
+  const button = command && buttonFor(command);
   return (
     <li class={`note ${tone}`}>
       {severity === 'info' ? <Icon name="info" tone="dim" /> : <Mark tone={tone} label={severity} />}
       <div>
-        <b><Sentence text={message} />{since && '.'}</b>{since && <span class="since"> Began {ago(since)}.</span>}
-        {hint && !command && <p><Sentence text={hint} /></p>}
+        <b><Hint text={title} />{since && '.'}</b>{since && <span class="since"> Began {ago(since)}.</span>}
+        {code === 'owner-down' && <Outlooks finding={finding} all={all} />}
+        {[advice, !command && hint].map((it) => it && <p key={it}><Hint text={it} /></p>)}
+        {output && <p><code><bdi>{output}</bdi></code></p>}
+        {consequences.length > 0 && (
+          <details>
+            <summary>{count(consequences.length, 'consequence')}</summary>
+            {consequences.map((it) => <p key={it.message}><Hint text={it.message} /></p>)}
+          </details>
+        )}
       </div>
-      {command && <Command text={command} />}
+      {command && !button && <Command text={command} />}
       <span class="actions">
-        {link && <a class="btn" href={`/ui/${link[1]}`}>{link[0]}</a>}<Remedy finding={finding} all={all} />
+        {button || (link && <a class="btn" href={`/ui/${link[1]}`}>{link[0]}</a>)}<Remedy finding={finding} all={all} />
       </span>
     </li>
   );
 }
 
-function List({ findings, all }: { findings: Finding[]; all: Grain[] }) {
-  const keyOf = (it: Finding, at: number) => `${it.code} ${it.subjects.join()} ${at}`;
-  return <ul class="reasons">{findings.map((it, at) => <Reason key={keyOf(it, at)} finding={it} all={all} />)}</ul>;
+function List({ problems, all }: { problems: Problem[]; all: Grain[] }) {
+  const keyOf = ({ cause }: Problem, at: number) => `${cause.code} ${cause.subjects.join()} ${at}`;
+  return <ul class="reasons">{problems.map((it, at) => <Reason key={keyOf(it, at)} problem={it} all={all} />)}</ul>;
 }
 
-export function Reasons({ view, all }: { view: Cluster; all: Grain[] }) {
-  const reasons = view.findings?.filter((it) => it.severity !== 'info') ?? [];
-  const rest = reasons.slice(LISTED_REASONS);
-  if (reasons.length === 0) return null;
+export function Reasons({ problems, all }: { problems: Problem[]; all: Grain[] }) {
+  const rest = problems.slice(LISTED_REASONS);
+  if (problems.length === 0) return null;
   return (
     <section aria-label="Problems">
-      <List findings={reasons.slice(0, LISTED_REASONS)} all={all} />
+      <List problems={problems.slice(0, LISTED_REASONS)} all={all} />
       {rest.length > 0 && (
-        <details><summary>{count(rest.length, 'more problem')}</summary><List findings={rest} all={all} /></details>
+        <details><summary>{count(rest.length, 'more problem')}</summary><List problems={rest} all={all} /></details>
       )}
     </section>
   );
 }
 
-export function Notices({ view, all }: { view: Cluster; all: Grain[] }) {
-  const notices = view.findings?.filter((it) => it.severity === 'info') ?? [];
-  return notices.length > 0 ? <Card title="Notes"><List findings={notices} all={all} /></Card> : null;
+export function Notices({ view: { findings = [] }, all }: { view: Cluster; all: Grain[] }) {
+  const notices = findings.filter((it) => it.severity === 'info').map((cause) => ({ cause, consequences: [] }));
+  return notices.length > 0 ? <Card title="Notes"><List problems={notices} all={all} /></Card> : null;
 }

@@ -1,4 +1,5 @@
 // Shows text of the API and of users. It always stays text, and cannot change the direction of the text around it.
+import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import type { ShownProblem } from '../api/client';
 import { isMember } from '../api/roles';
@@ -9,14 +10,20 @@ import { Icon, Mark } from './icon';
 
 const TIMESTAMP = /\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g;
 
+interface SentenceProps {
+  text: string;
+  /** Returns what to show instead of a piece of code, if anything. */
+  replace?: (code: string) => ComponentChildren;
+}
+
 /** Shows a sentence of the API, with local times. Text in backticks becomes code, and stays as it is. */
-export function Sentence(props: { text: string }) {
+export function Sentence(props: SentenceProps) {
   const text = isMember() ? inPlainWords(props.text) : props.text;
   const beginsWithName = text.startsWith('scrap') || knownNames.peek().has(/^[\w-]*/.exec(text)?.[0] ?? '');
   const local = (time: string) => (Number.isNaN(Date.parse(time)) ? time : dayAndClock(time));
-  const parts = (beginsWithName ? text : capital(text)).split(/`([^`]*)`|(\bscrapctl [^`;,]*$)/);
+  const parts = (beginsWithName ? text : capital(text)).split(/`([^`]*)`|(\bscrapctl [^`;,]*(?=;|$))/);
   const show = (part: string | undefined, at: number) =>
-    part && (at % 3 === 0 ? part.replace(TIMESTAMP, local) : <code><bdi>{part}</bdi></code>);
+    part && (at % 3 === 0 ? part.replace(TIMESTAMP, local) : props.replace?.(part) ?? <code><bdi>{part}</bdi></code>);
   return <bdi dir="ltr">{parts.map(show)}</bdi>;
 }
 

@@ -5,10 +5,11 @@ import { isMember } from '../api/roles';
 import type { Node } from '../api/types';
 import { needsAttention } from '../backups/status';
 import { connection, info, isLive, watchCluster } from '../live/connection';
-import { grains, nodes, volumes } from '../live/lists';
+import { cluster, grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { closeDialog, DialogHost, openDialog } from '../parts/dialog';
 import { Icon, Logo, Mark } from '../parts/icon';
+import { Sentence } from '../parts/text';
 import { age, dayAndClock } from '../text/format';
 import { Jump } from './jump';
 import { allowedSections } from './sections';
@@ -52,6 +53,19 @@ function OtherNodes() {
   return <p class="chips">{others.map(link)}</p>;
 }
 
+/** Lists the nodes that the majority lacks. */
+function MissingNodes() {
+  const missing = useResource(cluster).data?.findings?.filter((it) => /^node-(unreachable|locked)$/.test(it.code));
+  return (
+    <>
+      {missing?.map(({ message, hint }) => (
+        <p key={message}><b><Sentence text={message} />.</b> {hint && <><Sentence text={hint} />.</>}</p>
+      ))}
+      <p>If they are gone for good, follow docs/reference/the-majority-is-gone.md.</p>
+    </>
+  );
+}
+
 function Outdated() {
   const { kind, stateAt } = connection.value;
   const node = info.value ? `Node ${info.value.node}` : 'The node';
@@ -70,7 +84,7 @@ function Outdated() {
             : ` of ${dayAndClock(stateAt)}, which is ${age(stateAt)} old`}.
           {kind === 'no-leader' && !isMember() ? WITHOUT_MAJORITY : ' The page keeps trying.'}
         </p>
-        {kind === 'unreachable' && <OtherNodes />}
+        {kind === 'unreachable' ? <OtherNodes /> : !isMember() && <MissingNodes />}
       </div>
     </div>
   );
