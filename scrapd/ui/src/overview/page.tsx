@@ -39,15 +39,20 @@ function isKnown(view?: Cluster): boolean {
   return isLive.value && (!view || Boolean(view.leader));
 }
 
+function calmSentence(all: Grain[], { orphans }: Cluster): string {
+  if (orphans > 0) return `${count(orphans, 'orphan needs', 'orphans need')} your decision.`;
+  return all.length === 0 ? 'No application exists yet.' : 'No problem is reported.';
+}
+
 function Hero({ all, view, problems = 0 }: { all: Grain[]; view?: Cluster; problems?: number }) {
   if (!isKnown(view)) {
     return <div class="hero"><h1>The present state is unknown.</h1><Badge tone="bad">Outdated</Badge></div>;
   }
-  const calm = all.length === 0 ? 'No application exists yet.' : 'No problem is reported.';
+  const calm = view && calmSentence(all, view);
   const needs = count(problems, 'problem needs', 'problems need');
   return (
     <div class="hero">
-      <h1>{runningSentence(all, view)} <span>{problems > 0 ? `${needs} you.` : view && calm}</span></h1>
+      <h1>{runningSentence(all, view)} <span>{problems > 0 ? `${needs} you.` : calm}</span></h1>
       {view && <Badge tone={HEALTH_TONES[view.health]}>{view.health}</Badge>}
     </div>
   );
