@@ -21,7 +21,9 @@ function failureAnswer(label: string, grain: Grain, failure: Failure | undefined
     return { label, href, tone: 'warn', title, detail: effect.reason && <Sentence text={effect.reason} /> };
   }
   const { node, lossMs } = effect.start;
-  const loss = lossMs === 0 && grain.status.sync ? 'no acknowledged write' : `up to ${spanAtMost(lossMs)} of writes`;
+  const loss = lossMs === 0 && grain.status.sync
+    ? 'no acknowledged write'
+    : `up to ${spanAtMost(lossMs)} of writes, at the worst moment`;
   const detail = `Would start on ${node} and lose ${loss}`;
   return { label, href, tone: effect.breaksPolicy ? 'warn' : 'ok', title: `Back in ${backIn(effect.start)}`, detail };
 }

@@ -91,7 +91,8 @@ function Conditions({ grain }: { grain: Grain }) {
       <ul class="checks">
         {status.conditions.filter((it) => it.type !== 'Healthy' || !isVolume(grain)).map((it) => (
           <Check key={it.type} tone={toneOf(it)} title={titleOf(it)}>
-            <Sentence text={it.message} />{it.hint && <>. <Hint text={it.hint} /></>}
+            <Sentence text={it.reason === 'FailsOver' ? `at this moment, ${it.message}` : it.message} />
+            {it.hint && <>. <Hint text={it.hint} /></>}
           </Check>
         ))}
         {status.limitsError && <Check tone="dim" title="Without limits"><Sentence text={status.limitsError} /></Check>}
