@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import type { Schemas } from '../src/api/types';
 import {
-  answer, card, checkAccessibility, click, confirm, dialog, field, HOSTILE, leaveReplaced, open, page, row, scenario,
-  screenshot, see, shownCommand,
+  answer, card, checkAccessibility, click, confirm, dialog, EARLY_LOG, field, HOSTILE, leaveReplaced, open, page, row,
+  scenario, screenshot, see, shownCommand,
 } from './browser';
 import { apply, folder, grain, NODES, scrapctl, shell, until } from './cluster';
 
@@ -95,6 +95,20 @@ scenario('buttons_stop_start_and_restart_a_grain', async () => {
     await see(state, badge());
   }
 });
+
+scenario('failed_start_shows_the_log', async () => {
+  await open('new');
+  await field('Name').fill('faulty');
+  await field('Command').fill('echo cannot open the database; exit 1');
+  await click('Review');
+  await click('Create now', dialog());
+  await see('cannot open the database', dialog().locator('.log'));
+  await checkAccessibility();
+  await click('Open the log', dialog());
+  await dialog().waitFor({ state: 'detached' });
+  await open('grains/wiki');
+  await scrapctl('rm', 'faulty', '--purge', '--yes');
+}, EARLY_LOG);
 
 scenario('terminal_runs_a_shell', async () => {
   await click('Terminal');

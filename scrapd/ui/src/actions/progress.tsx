@@ -4,6 +4,7 @@ import { api, body, problemOf, type ShownProblem } from '../api/client';
 import { may } from '../api/roles';
 import { repeat } from '../api/streams';
 import type { Operation, Schemas } from '../api/types';
+import { LatestOutput } from '../grains/log';
 import { refreshAll } from '../live/resource';
 import { closeDialog, DialogTitle } from '../parts/dialog';
 import type { Tone } from '../parts/icon';
@@ -81,6 +82,8 @@ export function Progress({ id }: { id: string }) {
     void api.DELETE('/v1/operations/{id}', { params }).catch((error: unknown) => setCancelProblem(problemOf(error)));
   const phaseTone = (isLast: boolean) => (isLast && operation ? OPERATION_TONES[operation.state] : 'ok');
   const shownProblem = cancelProblem ?? problem;
+  const hasFailedToStart = operation?.state === 'failed' && ['create', 'start', 'restart'].includes(operation.kind);
+  const failedGrain = hasFailedToStart && /^grains\/(.+)/.exec(operation.target)?.[1];
   return (
     <>
       <ul class="checks">
@@ -92,6 +95,7 @@ export function Progress({ id }: { id: string }) {
         {operation && (hasEnded ? <Result operation={operation} /> : <Running operation={operation} />)}
       </ul>
       {shownProblem && <ProblemNote problem={shownProblem} />}
+      {failedGrain && may('readLogs') && <LatestOutput name={failedGrain} />}
       {!hasEnded && (
         <p class="remark">
           The operation continues if you close this dialog.

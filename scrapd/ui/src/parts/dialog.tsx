@@ -25,8 +25,9 @@ export function DialogHost() {
   }, [current]);
   // The event arrives late, possibly after the next dialog was opened.
   const onClose = () => !element.current?.open && closeDialog();
+  const onClick = ({ target }: Event) => (target as Element).closest('a[href^="/ui/"]') && closeDialog();
   return (
-    <dialog ref={element} class="card" aria-labelledby="dialog-title" onClose={onClose}>
+    <dialog ref={element} class="card" aria-labelledby="dialog-title" onClose={onClose} onClick={onClick}>
       {current && <Fragment key={current.key}>{current.content}</Fragment>}
     </dialog>
   );

@@ -32,7 +32,7 @@ export function Jump() {
       <DialogTitle>Jump to</DialogTitle>
       <div class="fields"><Search label="Name" value={text} onInput={setText} /></div>
       {found.map((it) => (
-        <a key={it.id} href={`/ui/${it.id}`} onClick={closeDialog}><Icon name={it.icon} />{it.title}</a>
+        <a key={it.id} href={`/ui/${it.id}`}><Icon name={it.icon} />{it.title}</a>
       ))}
       {found.length === 0 && <Empty>Nothing has this name.</Empty>}
     </form>
