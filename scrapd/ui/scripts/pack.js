@@ -32,6 +32,7 @@ for (const path of filesIn('dist')) {
   rmSync(path);
 }
 
-const sources = [...filesIn('src'), 'index.html', 'package.json', 'package-lock.json', 'vite.config.ts'].sort();
+const single = ['index.html', 'package.json', 'package-lock.json', 'vite.config.ts'];
+const sources = [...filesIn('src'), ...filesIn('public'), ...single].sort();
 const line = (path) => `${createHash('sha256').update(readFileSync(path)).digest('hex')}  ${path}\n`;
 writeFileSync('dist/sources.sha256', sources.map(line).join(''));

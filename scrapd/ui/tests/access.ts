@@ -124,6 +124,17 @@ scenario('wrong_and_revoked_tokens_lead_to_the_sign_in_page', () => inNewPage(as
   await see('Your session has ended');
 }), /status of 40[01]/);
 
+scenario('page_has_a_manifest_with_icons_for_its_installation', async () => {
+  await open('');
+  const browser = await page.context().newCDPSession(page);
+  const { errors, data = '' } = await browser.send('Page.getAppManifest');
+  assert.deepEqual(errors, []);
+  const { icons } = JSON.parse(data) as { icons: { src: string }[] };
+  const widths = await page.evaluate((icons) => Promise.all(icons.map(async ({ src }) =>
+    (await createImageBitmap(await (await fetch(src)).blob())).width)), icons);
+  assert.deepEqual(widths, [192, 512]);
+});
+
 scenario('link_for_a_phone_signs_in_once', async () => {
   await open('settings');
   await click('Sign in a phone');
