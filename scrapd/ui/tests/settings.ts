@@ -80,8 +80,11 @@ scenario('notifier_is_added_tested_from_every_voter_and_removed', async () => {
   await field('Service').selectOption('webhook');
   await field('URL').fill(`http://127.0.0.1:${(service.address() as AddressInfo).port}/hook?a=1&b=2`);
   await field('Headers').fill('Authorization: Bearer 123');
+  await field('Messages').selectOption('critical');
+  await field('wiki').check();
   await checkAccessibility();
   await confirm('Add and test', 'Accepted from cleo');
+  await see('critical, wiki', row('phone'));
   assert.deepEqual(received.slice(0, 3), Array(3).fill('Bearer 123'));
   status = 500;
   await click('Test…', row('phone'));

@@ -4,9 +4,10 @@ import { Action, type Outcome } from '../actions/action';
 import { api, ApiError, body, problemOf, putSecret } from '../api/client';
 import { may } from '../api/roles';
 import type { Schemas } from '../api/types';
-import { useRead } from '../live/resource';
+import { grains } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
-import { NameField, SelectField, TextField } from '../parts/fields';
+import { ChecksField, NameField, SelectField, TextField } from '../parts/fields';
 import { State } from '../parts/icon';
 import { Card, Check, Loaded } from '../parts/layout';
 import { Table } from '../parts/table';
@@ -15,6 +16,7 @@ import { linesIn, option, scrapctl } from '../text/command';
 import { ago, count } from '../text/format';
 
 type Notifier = Schemas['NotifierView'];
+type Severity = Schemas['Severity'];
 type Service = Schemas['NotifierService'];
 
 const URL_FORMS: Record<Service, string> = {
@@ -28,6 +30,10 @@ const URL_FORMS: Record<Service, string> = {
   matrix: 'https://HOST/_matrix/client/v3/rooms/ROOM/send/m.room.message',
   webhook: 'It gets each message as JSON',
 };
+
+const SEVERITIES: [Severity | '', string][] = [
+  ['', 'Everything'], ['warning', 'Warnings and critical problems'], ['critical', 'Only critical problems'],
+];
 
 /** Returns the name of the secret with the URL. `scrapctl notify` uses the same one. */
 function secretOf(notifier: string): string {
@@ -58,11 +64,14 @@ async function testFromVoters(name: string, report: (progress: string) => void):
 function AddNotifier({ existing }: { existing: string[] }) {
   const [name, service, url] = [useSignal(''), useSignal<Service>('ntfy'), useSignal('')];
   const [headerText, toText, fromText] = [useSignal(''), useSignal(''), useSignal('')];
-  const isMail = service.value === 'mail';
+  const [leastSeverity, chosen] = [useSignal<Severity | ''>(''), useSignal<string[]>([])];
+  const grainNames = useResource(grains).data?.map((it) => it.metadata.name) ?? [];
+  const [isMail, hasMessages] = [service.value === 'mail', service.value !== 'ping'];
+  const filters = hasMessages ? { severity: leastSeverity.value || undefined, grains: chosen.value } : {};
   const [headers, to] = isMail ? [[], linesIn(toText.value)] : [linesIn(headerText.value), []];
   const from = isMail ? fromText.value.trim() || undefined : undefined;
   const run = async (report: (progress: string) => void) => {
-    const spec = { service: service.value, secret: secretOf(name.value), to, from };
+    const spec = { service: service.value, secret: secretOf(name.value), to, from, ...filters };
     await api.PUT('/v1/notifiers/{name}', {
       params: { path: { name: name.value }, query: { force: true } },
       body: { apiVersion: 'scrap/v1', kind: 'Notifier', metadata: { name: name.value }, spec },
@@ -70,7 +79,10 @@ function AddNotifier({ existing }: { existing: string[] }) {
     await putSecret(spec.secret, [url.value.trim(), ...headers].join('\n'));
     return testFromVoters(name.value, report);
   };
-  const options = [headers.map((it) => ['--header', it]), to.map((it) => ['--to', it]), option('--from', from)];
+  const options = [
+    headers.map((it) => ['--header', it]), to.map((it) => ['--to', it]), option('--from', from),
+    option('--severity', filters.severity), filters.grains?.map((it) => ['--grain', it]),
+  ];
   return (
     <Action title="New notifier" button={existing.includes(name.value) ? 'Replace and test' : 'Add and test'} run={run}
       command={scrapctl('notify', 'add', name.value, service.value, url.value.trim(), options)}>
@@ -86,6 +98,11 @@ function AddNotifier({ existing }: { existing: string[] }) {
           <TextField label="Sender" value={fromText} help="By default, the first recipient" />
         </div>
       ) : <TextField label="Headers" value={headerText} rows={2} help="Such as Authorization: Bearer TOKEN" />}
+      {hasMessages && <SelectField label="Messages" value={leastSeverity} choices={SEVERITIES} />}
+      {hasMessages && grainNames.length > 0 && (
+        <ChecksField label="Only about" value={chosen} choices={grainNames}
+          help="Choose none for all applications. Critical problems of the whole cluster are always sent" />
+      )}
     </Action>
   );
 }
@@ -140,6 +157,11 @@ export function Notifiers() {
               head: 'Service',
               class: 'wide text',
               cell: ({ spec }) => <>{spec.service} <bdi>{spec.to?.join(', ')}</bdi></>,
+            },
+            {
+              head: 'Only',
+              class: 'wide text',
+              cell: ({ spec }) => [spec.severity, ...spec.grains ?? []].filter(Boolean).join(', '),
             },
             { head: 'State', class: 'text', cell: (it) => <Deliveries notifier={it} /> },
             may('manageNotifiers') && {
