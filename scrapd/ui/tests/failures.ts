@@ -57,9 +57,7 @@ scenario('failover_shows_its_loss_before_its_button', async () => {
 
 scenario('orphan_shows_its_difference_and_returns_a_file', async () => {
   await demo('restart', victim);
-  await open('');
-  await see(/orphans? needs? your decision/);
-  await click('Inspect', row('ledger', card('Orphans')));
+  await click('Inspect', card('Orphans'));
   await see('added', row('late.txt'));
   await checkAccessibility();
   await click('Copy missing files');

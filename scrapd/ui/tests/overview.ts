@@ -135,6 +135,13 @@ scenario('failed_backup_has_a_short_title_and_buttons_instead_of_commands', asyn
   await page.unrouteAll();
 });
 
+scenario('headline_names_an_orphan', async () => {
+  await answer('/v1/cluster', { ...(await read<Schemas['ClusterView']>('/v1/cluster')), findings: [], orphans: 1 });
+  await open('');
+  await see('1 orphan needs your decision');
+  await page.unrouteAll();
+});
+
 scenario('keyboard_reaches_a_grain_and_its_dialog', async () => {
   await page.keyboard.press('Control+k');
   await page.keyboard.type('wik');

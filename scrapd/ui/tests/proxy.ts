@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import {
-  card, checkAccessibility, click, confirm, dialog, field, leaveReplaced, open, page, scenario, see, shownCommand,
+  card, checkAccessibility, click, confirm, dialog, EARLY_LOG, field, leaveReplaced, open, page, scenario, see,
+  shownCommand,
 } from './browser';
 import { grain, scrapctl, settingsOf } from './cluster';
 import { digestOf, pretendContainers, shellWithContainers } from './containers';
@@ -44,7 +45,7 @@ scenario('new_proxy_is_that_of_the_command', async () => {
   await removeProxy();
   await runCommand(command);
   assert.deepEqual(ofForm, await objects());
-});
+}, EARLY_LOG);
 
 scenario('changed_proxy_keeps_its_other_settings_like_the_command', async () => {
   const before = 'scrapctl proxy create --replace --domain home.test --local 10.8.0.0/24 --no-keep-mac'
@@ -58,7 +59,7 @@ scenario('changed_proxy_keeps_its_other_settings_like_the_command', async () => 
   await runCommand(before);
   await runCommand(command);
   assert.deepEqual(ofForm, await objects());
-});
+}, EARLY_LOG);
 
 scenario('file_for_the_vps_is_that_of_the_command', async () => {
   await open('grains/proxy');
@@ -72,4 +73,4 @@ scenario('file_for_the_vps_is_that_of_the_command', async () => {
   assert((await dialog().locator('.secret code').textContent())?.includes(printed));
   await confirm('Close');
   await removeProxy();
-});
+}, EARLY_LOG);
