@@ -19,7 +19,7 @@ scenario('form_creates_a_volume_without_the_actions_of_a_program', async () => {
   await confirm('Create now', 'Succeeded');
   await see('available', page.locator('.head'));
   assert.deepEqual(await page.locator('.head button, .tabs a').allInnerTexts(), [
-    'Remove…', 'Clone…', 'Move…', 'Summary', 'Snapshots and backups', 'Manifest', 'History',
+    'Move…', 'Clone…', 'Remove…', 'Summary', 'Snapshots and backups', 'Manifest', 'History',
   ]);
   await click('Manifest');
   await field('Manifest in YAML').fill((await field('Manifest in YAML').inputValue()).replace('1GiB', '2GiB'));
