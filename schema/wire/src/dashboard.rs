@@ -48,6 +48,14 @@ pub fn file_for(path: &str) -> Option<DashboardFile> {
     Some(DashboardFile { path: format!("{name}.gz"), headers })
 }
 
+/// Returns the path below `docs` for the path of a request, if it is one of the manual. It has no `..` and no escapes.
+#[must_use]
+pub fn manual_page(path: &str) -> Option<&str> {
+    let page = path.strip_prefix(ROOT)?.strip_prefix("docs/")?;
+    let is_plain = page.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_./".contains(&it));
+    (is_plain && !page.contains("..")).then_some(page)
+}
+
 /// Returns the value of a cookie in a header `Cookie`.
 #[must_use]
 pub fn cookie<'a>(header: &'a str, name: &str) -> Option<&'a str> {
@@ -92,6 +100,14 @@ mod tests {
             ("/v1/grains", None),
         ] {
             assert_eq!(file_for(path).map(|it| it.path).as_deref(), file, "{path}");
+        }
+    }
+
+    #[test]
+    fn paths_of_the_manual_cannot_leave_it() {
+        assert_eq!(manual_page("/ui/docs/reference/codes.md"), Some("reference/codes.md"));
+        for path in ["/ui/docs/../../v1/grains", "/ui/docs/%2e%2e/a", "/ui/grains", "/docs/fence.md"] {
+            assert_eq!(manual_page(path), None, "{path}");
         }
     }
 

@@ -7,6 +7,7 @@
 mod cookie;
 mod files;
 mod header_text;
+mod manual;
 pub(super) mod session;
 mod socket;
 

@@ -129,6 +129,8 @@ async fn page_needs_no_token_and_large_responses_are_compressed() {
     assert!(
         headers["content-security-policy"].to_str().unwrap().contains("frame-ancestors 'none'")
     );
+    let (status, _, manual) = send(node, "GET", "/ui/docs/fence.md", &[], Value::Null).await;
+    assert!(status == 200 && String::from_utf8_lossy(&manual).contains("<h1 id="));
     let plain =
         scrap_wire::plain_client().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let redirect = plain

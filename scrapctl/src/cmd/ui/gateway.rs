@@ -22,7 +22,7 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SystemRandom, generate};
 use scrap_schema::api::{SessionBody, SessionView};
 use scrap_schema::problem::{Code, Problem};
-use scrap_wire::dashboard::{Provenance, ROOT, cookie, file_for};
+use scrap_wire::dashboard::{Provenance, ROOT, cookie, file_for, manual_page};
 use tokio::net::TcpStream;
 
 use crate::cmd::Ctx;
@@ -120,11 +120,15 @@ impl<'a> Gateway<'a> {
         }
     }
 
-    /// Returns a file of the dashboard. Nothing else is public.
+    /// Returns a file of the dashboard or of the manual. Nothing else is public.
     async fn page(&self, mut head: Parts) -> Result<Response, Box<Problem>> {
         let missing = || problem(Code::NotFound, 404, "the dashboard has no such file");
         if head.uri.path() == "/" {
             return Ok(response(307, &[("location", ROOT)], Vec::new()));
+        }
+        if manual_page(head.uri.path()).is_some() {
+            head.headers.clear();
+            return self.relay(head, Bytes::new()).await;
         }
         let file = file_for(head.uri.path()).ok_or_else(missing)?;
         if let Some(folder) = &self.files {

@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use include_dir::{Dir, include_dir};
-use scrap_wire::dashboard::{ROOT, file_for};
+use scrap_wire::dashboard::{ROOT, file_for, manual_page};
 
 use super::header_text::text;
 use crate::trust::Caller;
@@ -30,6 +30,9 @@ pub(super) fn respond(request: &Request) -> Option<Response> {
     }
     if is_entrance {
         return Some(Redirect::temporary(ROOT).into_response());
+    }
+    if let Some(page) = manual_page(path) {
+        return Some(super::manual::respond(page));
     }
     let found = file_for(path)
         .and_then(|file| Some((file.headers, BUNDLE.get_file(&file.path)?.contents())));
