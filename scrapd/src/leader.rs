@@ -9,7 +9,7 @@
 //!
 //! **Never:** pass its own decisions on to another leader. The next leader may have newer information.
 
-mod outlooks;
+pub(crate) mod outlooks;
 mod power;
 mod state;
 mod view_input;
@@ -154,11 +154,8 @@ pub async fn run(
         let leading = shutdown.child_token();
         let keeping = maintain_members(leader.clone(), certificates.clone(), leading.clone());
         let members = tokio::spawn(keeping);
-        let planning = async {
-            plan_while_leading(&leader, term, &shutdown).await;
-            leading.cancel();
-        };
-        tokio::join!(planning, leading.run_until_cancelled(outlooks::maintain(&leader)));
+        plan_while_leading(&leader, term, &shutdown).await;
+        leading.cancel();
         if members.await.is_err() {
             warn!("the task that updates the members of the consensus failed");
         }

@@ -170,6 +170,8 @@ async fn run_node(
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
     let start = spawn_records(&local, &config, &stop.peers);
     front.spawn(crate::notify::run(daemon.notifier(), stop.tasks.clone()));
+    let outlooks = leader::outlooks::maintain(consensus.clone(), daemon.leader.clone());
+    front.spawn(stop.tasks.clone().run_until_cancelled_owned(outlooks));
     let routes = api::routes(daemon.clone());
     let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
         front.spawn(api::serve(api_listener, routes.clone(), stop.listeners.clone()))

@@ -1,5 +1,7 @@
 //! Keeps the forecasts for the grains of offline nodes current. It calculates on a copy of the state and on a thread of
 //! its own, so it delays no lease and no failover.
+//!
+//! **Never:** run on the `core` runtime. Its blocking threads have real-time priority, too.
 
 use std::time::Duration;
 
@@ -7,7 +9,8 @@ use scrap_decide::explain::forecast::ForecastInput;
 use scrap_decide::explain::health::{Outlooks, ViewInput};
 use tokio::time::Instant;
 
-use super::state::Leader;
+use super::LeaderState;
+use crate::consensus::Consensus;
 
 /// Shortest pause between two calculations.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -15,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 19;
 
 /// Runs until it is dropped. While no node with grains is offline, it wakes only for log entries.
-pub(super) async fn maintain(Leader { consensus, memory, .. }: &Leader) {
+pub(crate) async fn maintain(consensus: Consensus, memory: LeaderState) {
     let mut changes = consensus.changes();
     loop {
         changes.mark_unchanged();
@@ -27,9 +30,9 @@ pub(super) async fn maintain(Leader { consensus, memory, .. }: &Leader) {
             continue;
         }
         let began = Instant::now();
-        let copy = memory.with_view_input(consensus, |input| {
+        let copy = memory.with_view_input(&consensus, |input| {
             let ViewInput { cluster, observed, raft, now, .. } = *input;
-            let has_reports = input.unreported_node().is_none();
+            let has_reports = raft.leads && input.unreported_node().is_none();
             has_reports.then(|| (cluster.clone(), observed.clone(), raft.voters.clone(), now))
         });
         let calculation = tokio::task::spawn_blocking(move || {
