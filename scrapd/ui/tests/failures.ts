@@ -38,7 +38,7 @@ scenario('page_explains_the_loss_of_its_node', async () => {
   await see('1 problem needs you');
   await see(/\d consequences/, problems);
   await see(/^ledger may be down because/, problems);
-  await see(/^ledger may be down because/, app('ledger'));
+  await see(/^ledger may be down because .* It waits for \w+, or for a failover by hand/, app('ledger'));
   assert.doesNotMatch(await problems.innerText(), /scrapctl/);
   await checkAccessibility();
 }, OUTAGE);
@@ -110,6 +110,12 @@ scenario('page_shows_the_age_of_its_state_without_a_majority', async () => {
   assert.equal(await page.locator('.note.bad').count(), 1);
   assert.equal(await page.getByText('would return').count(), 0);
   await checkAccessibility();
+  const [manual] = await Promise.all([
+    page.context().waitForEvent('page'),
+    page.getByRole('link', { name: 'docs/reference/the-majority-is-gone.md' }).click(),
+  ]);
+  await manual.getByRole('heading', { level: 1, name: /quorum|majority/i }).waitFor();
+  await manual.close();
 
   await demo('kill', serving);
   await see(`Node ${serving} does not answer.`);

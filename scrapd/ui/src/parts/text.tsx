@@ -9,6 +9,13 @@ import { capital, dayAndClock, inPlainWords, visible } from '../text/format';
 import { Icon, Mark } from './icon';
 
 const TIMESTAMP = /\b\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z/g;
+const MANUAL_PAGE = /(?<![\w/])(docs\/[\w/-]+\.md(?:#[\w-]+)?)/;
+
+/** Turns the pages of the manual in a text into links. The nodes serve them. */
+function withLinks(text: string) {
+  const link = (path: string) => <a class="link" href={`/ui/${path}`} target="_blank">{path}</a>;
+  return text.split(MANUAL_PAGE).map((part, at) => (at % 2 === 1 ? link(part) : part));
+}
 
 interface SentenceProps {
   text: string;
@@ -19,11 +26,13 @@ interface SentenceProps {
 /** Shows a sentence of the API, with local times. Text in backticks becomes code, and stays as it is. */
 export function Sentence(props: SentenceProps) {
   const text = isMember() ? inPlainWords(props.text) : props.text;
-  const beginsWithName = text.startsWith('scrap') || knownNames.peek().has(/^[\w-]*/.exec(text)?.[0] ?? '');
+  const beginsWithName = /^(scrap|docs\/)/.test(text)
+    || knownNames.peek().has(/^[\w-]*/.exec(text)?.[0] ?? '');
   const local = (time: string) => (Number.isNaN(Date.parse(time)) ? time : dayAndClock(time));
   const parts = (beginsWithName ? text : capital(text)).split(/`([^`]*)`|(\bscrapctl [^`;,]*(?=;|$))/);
+  const code = (part: string) => props.replace?.(part) ?? <code><bdi>{part}</bdi></code>;
   const show = (part: string | undefined, at: number) =>
-    part && (at % 3 === 0 ? part.replace(TIMESTAMP, local) : props.replace?.(part) ?? <code><bdi>{part}</bdi></code>);
+    part && (at % 3 === 0 ? withLinks(part.replace(TIMESTAMP, local)) : code(part));
   return <bdi dir="ltr">{parts.map(show)}</bdi>;
 }
 

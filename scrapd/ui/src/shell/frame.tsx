@@ -61,7 +61,7 @@ function MissingNodes() {
       {missing?.map(({ message, hint }) => (
         <p key={message}><b><Sentence text={message} />.</b> {hint && <><Sentence text={hint} />.</>}</p>
       ))}
-      <p>If they are gone for good, follow docs/reference/the-majority-is-gone.md.</p>
+      <p><Sentence text="If they are gone for good, follow docs/reference/the-majority-is-gone.md." /></p>
     </>
   );
 }
@@ -148,6 +148,11 @@ export function Frame({ section, name, children }: { section: string; name?: str
           <button type="button" class="btn quiet wide" onClick={() => openDialog(<Jump />)}>
             <Icon name="find" />Jump to <kbd>Ctrl K</kbd>
           </button>
+          {!isMember() && (
+            <a class="btn quiet square" href="/ui/docs/README.md" target="_blank" aria-label="Manual" title="Manual">
+              <Icon name="info" />
+            </a>
+          )}
           <button type="button" class="btn quiet square" aria-label="Switch between light and dark"
             onClick={switchTheme}>
             <Icon name="theme" />
