@@ -106,7 +106,9 @@ mod tests {
     #[test]
     fn paths_of_the_manual_cannot_leave_it() {
         assert_eq!(manual_page("/ui/docs/reference/codes.md"), Some("reference/codes.md"));
-        for path in ["/ui/docs/../../v1/grains", "/ui/docs/%2e%2e/a", "/ui/grains", "/docs/fence.md"] {
+        for path in
+            ["/ui/docs/../../v1/grains", "/ui/docs/%2e%2e/a", "/ui/grains", "/docs/fence.md"]
+        {
             assert_eq!(manual_page(path), None, "{path}");
         }
     }
