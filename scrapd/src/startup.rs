@@ -169,9 +169,7 @@ async fn run_node(
     let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
     let start = spawn_records(&local, &config, &stop.peers);
-    front.spawn(crate::notify::run(daemon.notifier(), stop.tasks.clone()));
-    let outlooks = leader::outlooks::maintain(consensus.clone(), daemon.leader.clone());
-    front.spawn(stop.tasks.clone().run_until_cancelled_owned(outlooks));
+    spawn_reports(front, &daemon, &stop.tasks);
     let routes = api::routes(daemon.clone());
     let [api, socket] = listeners.api(&consensus)?.map(|api_listener| {
         front.spawn(api::serve(api_listener, routes.clone(), stop.listeners.clone()))
@@ -310,6 +308,13 @@ async fn assemble(
     });
     agent::resume_outages(&daemon.local_node(), &config.data_dir);
     Ok(Some((daemon, facts)))
+}
+
+/// Starts the loops that inform people: the notifiers, and the forecasts for grains that are down.
+fn spawn_reports(front: &Handle, daemon: &Daemon, ends: &CancellationToken) {
+    front.spawn(crate::notify::run(daemon.notifier(), ends.clone()));
+    let outlooks = leader::outlooks::maintain(daemon.consensus.clone(), daemon.leader.clone());
+    front.spawn(ends.clone().run_until_cancelled_owned(outlooks));
 }
 
 async fn listen(
