@@ -81,7 +81,8 @@ impl ProxyLab {
     pub async fn create_public(&self, endpoint: &str, options: &str) -> anyhow::Result<()> {
         self.script(&["point", VPS]).await?;
         self.create(&format!("--tunnel {endpoint} --acme-retry-after 4s {options}")).await?;
-        self.until("client", &format!("curl -sS -m 2 http://{ADDRESS}/"), "").await?;
+        let node = self.lab.owner("proxy").await?;
+        self.until(&node, &format!("curl -sS -m 2 http://{ADDRESS}/"), "").await?;
         self.script(&["vps", "proxy"]).await.map(drop)
     }
 
