@@ -81,7 +81,7 @@ pub(super) const SIMILAR: [(&[&str], &str); 17] = [
 
 const PULL: &str = "`scrapctl update GRAIN` pulls newer images and runs them. `apply` and `launch` pull what they need";
 
-/// Our commands that have another purpose than a single name suggests, with a hint.
+/// Commands of ours that users call with only an image or a grain, as in `pull nginx`, with a hint.
 const WITH_A_NAME: [(&str, &str); 2] =
     [("pull", PULL), ("status", "`scrapctl info GRAIN` shows the state of one grain")];
 
