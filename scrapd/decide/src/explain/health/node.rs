@@ -50,7 +50,7 @@ fn describe_liveness(input: &ViewInput<'_>, node: &Node) -> String {
         }
         Liveness::Fenced { last_contact } => {
             let since = input.now.wall.since(*last_contact).rounded();
-            format!("node {name} is fenced, last report {since} ago")
+            format!("node {name} is offline and fenced, last report {since} ago")
         }
         Liveness::ShutDown { last_contact } => {
             let since = input.now.wall.since(*last_contact).rounded();

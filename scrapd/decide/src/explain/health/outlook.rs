@@ -1,6 +1,6 @@
 //! Describes an outage for the users of a grain: its cause, and what happens next.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::api::ForecastOutcome;
 use scrap_schema::id::Name;
@@ -97,5 +97,10 @@ pub(super) fn next_start(input: &ViewInput<'_>, grain: &Grain) -> Option<String>
         0 => "all acknowledged writes".to_owned(),
         loss => format!("data from at most {} before", Span::from_ms(loss).rounded_up()),
     };
-    Some(format!("it starts on {} in {when}, with {data}", start.node))
+    // Unless only one copy has all writes, the choice depends on the load of the nodes at the failover.
+    let copies = grain.standbys.iter().filter_map(|id| input.cluster.nodes.get(id));
+    let others = copies.filter(|it| it.liveness.is_online() && start.loss_now_ms > 0);
+    let nodes: BTreeSet<&str> =
+        others.map(|it| it.name.as_str()).chain([start.node.as_str()]).collect();
+    Some(format!("it starts on {} in {when}, with {data}", Vec::from_iter(nodes).join(" or ")))
 }

@@ -274,7 +274,7 @@ fn fenced_owner_without_a_copy_is_critical() {
     world.block(Subject::Grain(WEB), BlockedReason::NoCopy { owner: "n1".into() });
     world.check_cluster(expect![[r#"
         Critical, 0/1 running, 2/3 online
-        node n1 is fenced, last report 3 min ago; 1 grain is down with it: web (no online node has a usable copy of it; its owner is n1)
+        node n1 is offline and fenced, last report 3 min ago; 1 grain is down with it: web (no online node has a usable copy of it; its owner is n1)
         2 of 3 voters online: if one more is lost, nothing can be changed, and grains with automatic failover stop
     "#]]);
 }

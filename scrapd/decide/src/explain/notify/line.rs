@@ -8,7 +8,7 @@ use scrap_schema::unit::Span;
 use super::{family, titles};
 use crate::explain::health::outlook::{cause, forecast_of};
 use crate::explain::health::{ViewInput, grain_state, outlook};
-use crate::state::cluster::Grain;
+use crate::state::cluster::{Grain, Liveness, Node};
 
 /// The problems at whose end a service is back.
 const OUTAGES: [FindingCode; 8] = [
@@ -151,6 +151,9 @@ impl Line {
         let verb = if runs { "is running again on" } else { "has failed over to" };
         let (name, node) = (&grain.name, input.cluster.owner_name(grain));
         self.details = vec![format!("{name} {verb} {node}. {lost}")];
+        let is_off = |it: &&Node| matches!(it.liveness, Liveness::Fenced { .. });
+        let off = input.cluster.present_nodes().filter(is_off);
+        self.details.extend(off.map(|it| format!("Node {} is still offline.", it.name)));
         self.details.extend(left.map(|left| format!("These data were not copied: {left}.")));
     }
 }

@@ -17,6 +17,7 @@ const TITLE_MAX: usize = 110;
 const SENTENCE_MAX: usize = 400;
 const DETAILS_MAX: usize = 800;
 const TEXT_MAX: usize = 1_350;
+const MINOR_MAX: usize = 200;
 /// Maximum number of names in a title.
 const NAMES_MAX: usize = 3;
 const DROPPED: &str = "Older messages were dropped, because the service did not accept them";
@@ -44,6 +45,10 @@ pub(super) fn of(input: &ViewInput<'_>, origin: &Origin<'_>, mut lines: Vec<Line
     };
     let title = format!("{}{more} ({cluster})", cut(&headline(&same), TITLE_MAX));
 
+    // The reader can do nothing about these until the cause is gone.
+    let is_minor = |it: &&Line| has_cause && it.is_consequence && it.severity < Severity::Critical;
+    let (minor, lines): (Vec<_>, Vec<_>) = lines.iter().partition(is_minor);
+    let minor: Vec<_> = minor.into_iter().map(|it| headline(&[it])).collect();
     let mut parts = Vec::new();
     for (place, line) in lines.iter().enumerate() {
         let part = paragraph(origin, line);
@@ -54,6 +59,9 @@ pub(super) fn of(input: &ViewInput<'_>, origin: &Origin<'_>, mut lines: Vec<Line
             break;
         }
         parts.push(part);
+    }
+    if !minor.is_empty() {
+        parts.push(cut(&format!("Meanwhile: {}.", minor.join("; ")), MINOR_MAX));
     }
     let url = match same.iter().flat_map(|it| services(it)).collect::<Vec<_>>().as_slice() {
         [only] => format!("{}grains/{only}", origin.dashboard),

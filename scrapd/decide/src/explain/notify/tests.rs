@@ -118,16 +118,16 @@ fn outage_states_what_happens_next_and_then_that_the_service_is_back() {
     notifier.start_web();
     expect![[r#"
         == critical: web is down because n1 is offline (home)
-        web is down because n1 is offline. It starts on n2 in about 2 minutes, with data from at most 38 s before.
+        web is down because n1 is offline. It starts on n2 or n3 in about 2 minutes, with data from at most 38 s before.
         hint: check that node n1 is on and connected
 
-        2 of 3 voters online: if one more is lost, nothing can be changed, and grains with automatic failover stop
-        hint: scrapctl node ls
+        Meanwhile: the cluster cannot lose another node.
 
         T70
         https://n3/ui/grains/web
         == info: web is back after a failover (home)
         web is running again on n2. At most 38 s of changes after T10 were lost.
+        Node n1 is still offline.
 
         T245
         https://n3/ui/grains/web
@@ -158,8 +158,7 @@ fn outage_that_needs_an_operator_states_what_to_do() {
         web may be down because n1 is offline. It waits for n1, or for a failover by hand: it runs without a lease, so an operator must confirm that it does not run on n1 any more.
         hint: check that node n1 is on and connected. Otherwise: make sure that node n1 is off, then: scrapctl node confirm-off n1; for this grain alone: scrapctl failover web --owner-is-off
 
-        2 of 3 voters online: if one more is lost, nothing can be changed
-        hint: scrapctl node ls
+        Meanwhile: the cluster cannot lose another node.
 
         T70
         https://n3/ui/grains/web
