@@ -38,6 +38,7 @@ mod prepare;
 mod quorum;
 mod session;
 mod snapshots;
+mod source;
 mod sync;
 mod systems;
 mod tokens;
@@ -84,6 +85,10 @@ pub use power::{PowerBody, WakeBody, WakeView};
 pub use prepare::{PrepareBody, PreparedSecret, PreparedView};
 pub use quorum::{MemberView, QuorumView};
 pub use session::{LinkBody, LinkView, SessionBody, SessionUser, SessionView};
+pub use source::{
+    FileRole, ProjectSource, SourceContent, SourceEdit, SourceFile, SourceFileView, SourceVariable,
+    SourceView, source_secret,
+};
 pub use usage::UsageView;
 pub use volumes::{GrainDeviceView, NodeDeviceView, VolumeUser, VolumeView};
 

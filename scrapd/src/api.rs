@@ -246,6 +246,10 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(OPERATOR, routes!(secrets::list))
         .add(OPERATOR, routes!(secrets::put, secrets::delete))
         .add(OPERATOR, routes!(secrets::diff))
+        .add(
+            OPERATOR,
+            routes!(manifests::source::get, manifests::source::put, manifests::source::edit),
+        )
         .add_kind::<kind::Policies>(VIEWER, ADMIN)
         .add_kind::<kind::Networks>(VIEWER, ADMIN)
         .add_kind::<kind::Notifiers>(VIEWER, ADMIN)

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::Reader;
+use crate::load::join;
 use crate::text::interpolate;
 use crate::yaml::{Node, Source, TOO_LARGE, spend};
 
@@ -13,7 +14,7 @@ const SINGLE_QUOTES: &str = "put a value that contains `$` into single quotes";
 impl Reader<'_> {
     /// Returns a variable of the process, or else of `.env`.
     pub(crate) fn variable(&self, name: &str) -> Option<String> {
-        let value = self.files.variable(name).or_else(|| self.state.variables.get(name).cloned());
+        let value = self.process_variable(name).or_else(|| self.state.variables.get(name).cloned());
         self.unset.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
         value
     }
@@ -25,19 +26,16 @@ impl Reader<'_> {
         is_raw: bool,
         values: &mut BTreeMap<String, String>,
     ) {
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let mut at = Node::at(&Source::new(path, ""), 1);
-        let (mut rest, mut counted) = (text.trim_start(), 0);
-        while !rest.is_empty() {
-            let start = text.len() - rest.len();
+        let text = with_line_feeds(text);
+        let (mut at, mut counted) = (Node::at(&Source::new(path, ""), 1), 0);
+        if let Some(file) = self.source.get_mut().files.get_mut(&join("", path)) {
+            file.raw |= is_raw;
+        }
+        for (start, statement) in statements(&text, is_raw) {
             let lines = text.get(counted..start).unwrap_or_default().matches('\n').count();
             (at.line, counted) = (at.line + u32::try_from(lines).unwrap_or(0), start);
-            if rest.starts_with('#') {
-                rest = split_line(rest).1.trim_start();
-                continue;
-            }
-            let (name, template, after) = match statement(rest, is_raw) {
-                Ok(parts) => parts,
+            let Statement { name, template, .. } = match statement {
+                Ok(statement) => statement,
                 Err(message) => return self.refuse(&at, message, "write `NAME=value`"),
             };
             let value = match template {
@@ -48,7 +46,6 @@ impl Reader<'_> {
                 return self.refuse(&at, TOO_LARGE, SINGLE_QUOTES);
             }
             values.extend(value.map(|value| (name.to_owned(), value)));
-            rest = after.trim_start();
         }
     }
 
@@ -80,23 +77,59 @@ fn split_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// Returns the name of the first variable of a text, the template of its value if it has one, and the remaining text.
-fn statement(text: &str, is_raw: bool) -> Result<(&str, Option<String>, &str), &'static str> {
+/// The assignment of a variable.
+pub(crate) struct Statement<'t> {
+    pub(crate) name: &'t str,
+    /// The value before its variables are replaced. Without one, the variable keeps the value that it has.
+    pub(crate) template: Option<String>,
+    /// The text after the assignment.
+    pub(crate) rest: &'t str,
+}
+
+pub(crate) fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+pub(crate) fn is_variable_name(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|it| it.is_alphanumeric() || "_.-[]".contains(it))
+}
+
+/// Returns the assignments of a text with their offsets, up to the first error.
+pub(crate) fn statements(
+    text: &str,
+    is_raw: bool,
+) -> impl Iterator<Item = (usize, Result<Statement<'_>, &'static str>)> {
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        rest = rest.trim_start();
+        while rest.starts_with('#') {
+            rest = split_line(rest).1.trim_start();
+        }
+        let start = (!rest.is_empty()).then(|| text.len() - rest.len())?;
+        let found = statement(rest, is_raw);
+        rest = found.as_ref().map_or("", |it| it.rest);
+        Some((start, found))
+    })
+}
+
+fn statement(text: &str, is_raw: bool) -> Result<Statement<'_>, &'static str> {
     let exported = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t']));
     let text = exported.unwrap_or(text);
     let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
     let name = name.trim();
-    if name.is_empty() || !name.chars().all(|it| it.is_alphanumeric() || "_.-[]".contains(it)) {
+    if !is_variable_name(name) {
         return Err("the line does not begin with the name of a variable");
     }
-    let Some(rest) = rest.strip_prefix(['=', ':']) else { return Ok((name, None, rest)) };
+    let Some(rest) = rest.strip_prefix(['=', ':']) else {
+        return Ok(Statement { name, template: None, rest });
+    };
     let mut chars = rest.trim_start_matches([' ', '\t']).chars();
     let quote = chars.next().filter(|first| !is_raw && matches!(first, '"' | '\''));
     let Some(quote) = quote else {
         let (line, after) = split_line(rest);
         let value = line.trim_start().split(" #").next().unwrap_or_default().trim_end();
         let template = if is_raw { line.replace('$', "$$") } else { value.to_owned() };
-        return Ok((name, Some(template), after));
+        return Ok(Statement { name, template: Some(template), rest: after });
     };
     let mut value = String::new();
     loop {
@@ -119,5 +152,5 @@ fn statement(text: &str, is_raw: bool) -> Result<(&str, Option<String>, &str), &
         }
     }
     let template = if quote == '"' { value } else { value.replace('$', "$$") };
-    Ok((name, Some(template), chars.as_str()))
+    Ok(Statement { name, template: Some(template), rest: chars.as_str() })
 }

@@ -33,6 +33,21 @@ impl Project {
         }
     }
 
+    /// Returns whether an application has the services, the variables and the files of this project. Their images can
+    /// differ.
+    #[must_use]
+    pub fn describes(&self, present: &App) -> bool {
+        let without_images = |app: &App| {
+            let mut services = app.services.clone();
+            for it in services.values_mut() {
+                (it.image, it.digest, it.architectures) = Default::default();
+            }
+            (services, app.subnet, app.networks.clone())
+        };
+        without_images(&self.app) == without_images(present)
+            && name_of_secret(self, present) == present.secret
+    }
+
     /// Returns the name of the second network, which cannot be the first one.
     #[must_use]
     pub fn second_network(&self) -> Option<&str> {

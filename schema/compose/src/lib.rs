@@ -8,6 +8,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use scrap_schema::api::ProjectSource;
 use scrap_schema::id::Name;
 use scrap_schema::spec::app::{App, PrivateValues};
 use scrap_schema::spec::{GrainDevice, Ingress, Protocol, VolumeMount};
@@ -33,6 +34,7 @@ mod routes;
 mod service;
 mod shared;
 mod sizes;
+pub mod source;
 mod text;
 mod values;
 mod yaml;
@@ -59,6 +61,11 @@ pub trait Files {
     /// Returns a hash of a file or a directory, if the client can copy each of its versions.
     fn hash(&self, _path: &str) -> Option<String> {
         None
+    }
+
+    /// Returns whether users must not see a file that was read, for example because it was encrypted.
+    fn is_secret(&self, _path: &str) -> bool {
+        false
     }
 }
 
@@ -87,6 +94,8 @@ pub struct Project {
     pub routes: Vec<Ingress>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
     pub private: PrivateValues,
+    /// What the project was translated from.
+    pub source: ProjectSource,
     /// The bound paths that the grain does not have yet.
     pub bound: Vec<BoundPath>,
     /// The shared volumes and the directories of nodes.
@@ -120,8 +129,7 @@ pub fn is_compose(text: &str) -> bool {
 /// Returns the name that [`translate`] gives to a project, unless its files cannot be read.
 #[must_use]
 pub fn name_of(names: &[String], folder_name: &str, files: &dyn Files) -> Option<Name> {
-    let (unset, state) = Default::default();
-    let mut reader = Reader { files, present: None, unset, budget: BUDGET_BYTES, state };
+    let mut reader = Reader::new(files, None);
     Some(reader.load(names, folder_name)?.0).filter(|_| reader.state.errors.is_empty())
 }
 
@@ -137,13 +145,12 @@ pub fn translate(
     files: &dyn Files,
     present: Option<&App>,
 ) -> Result<Project, Vec<Remark>> {
-    let (unset, state) = Default::default();
-    let mut reader = Reader { files, present, unset, budget: BUDGET_BYTES, state };
+    let mut reader = Reader::new(files, present);
     let loaded = reader.load(names, folder_name);
     // The model of a project with unreadable parts would cause misleading errors.
     let loaded = loaded.filter(|_| reader.state.errors.is_empty());
     let translated = loaded.map(|(name, root)| (name, reader.project(&root)));
-    let state = reader.state;
+    let (source, state) = (reader.finish_source(folder_name), reader.state);
     match translated {
         Some((name, extension)) if state.errors.is_empty() => Ok(Project {
             name,
@@ -151,6 +158,7 @@ pub fn translate(
             local_ports: state.local_ports,
             routes: state.routes,
             private: state.private,
+            source,
             bound: state.bound,
             volumes: state.volumes.into_iter().map(|it| it.mount).collect(),
             devices: state.devices,
@@ -171,7 +179,16 @@ struct Reader<'f> {
     unset: RefCell<BTreeSet<String>>,
     /// What is left of [`BUDGET_BYTES`].
     budget: usize,
+    /// What was read so far.
+    source: RefCell<ProjectSource>,
     state: State,
+}
+
+impl<'f> Reader<'f> {
+    fn new(files: &'f dyn Files, present: Option<&'f App>) -> Self {
+        let (unset, source, state) = Default::default();
+        Self { files, present, unset, budget: BUDGET_BYTES, source, state }
+    }
 }
 
 #[derive(Default)]

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::mem;
 
+use scrap_schema::api::FileRole;
 use scrap_schema::id::Name;
 use scrap_schema::strict::{SAVE_AS_UTF8, decode_text};
 
@@ -64,6 +65,7 @@ impl Reader<'_> {
                 self.note(&whole(&name), "this file is merged into the project", "");
             }
             documents.extend(self.documents(&whole(&name), &name, ""));
+            self.source.get_mut().compose_files.push(join("", &name));
         }
         let mut written = documents.iter().rev().find_map(|it| it.get("name")).cloned();
         written.iter_mut().for_each(|node| self.interpolate(node));
@@ -106,7 +108,7 @@ impl Reader<'_> {
             // Python's virtual environments are often folders with the name `.env`.
             if self.exists(path)
                 && !matches!(self.files.read(path), Ok(Entry::Folder(_)))
-                && let Some(text) = self.read_text(at, path)
+                && let Some(text) = self.read_text(at, path, FileRole::Variables)
             {
                 self.dotenv((path, &text), false, &mut values);
             }
@@ -115,7 +117,7 @@ impl Reader<'_> {
         self.state.variables = values;
     }
 
-    pub(crate) fn read_text(&mut self, at: &Node, path: &str) -> Option<String> {
+    pub(crate) fn read_text(&mut self, at: &Node, path: &str, role: FileRole) -> Option<String> {
         let reason = match self.files.read(path) {
             Ok(Entry::File { content, .. }) if content.len() > FILE_BYTES_MAX => {
                 "it is larger than 1 MiB".to_owned()
@@ -126,6 +128,7 @@ impl Reader<'_> {
                     self.refuse(at, TOO_LARGE, SPLIT_UP);
                     return None;
                 }
+                self.record(path, role, 0, &content);
                 let source = Source::new(path, "");
                 let decoded = decode_text(&content).map_err(|error| {
                     self.refuse(&Node::at(&source, error.line), &error.to_string(), SAVE_AS_UTF8);
@@ -140,7 +143,7 @@ impl Reader<'_> {
     }
 
     fn documents(&mut self, at: &Node, path: &str, folder: &str) -> Vec<Node> {
-        let Some(text) = self.read_text(at, path) else { return Vec::new() };
+        let Some(text) = self.read_text(at, path, FileRole::Compose) else { return Vec::new() };
         let source = Source::new(path, folder);
         yaml::parse(&text, &source, &mut self.budget).unwrap_or_else(|(line, message)| {
             let hint = match message.as_str() {

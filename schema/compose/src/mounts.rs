@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
+use scrap_schema::api::FileRole;
 use scrap_schema::spec::app::{
     MountKind, ServiceMount, is_service_name, is_tmpfs_option, is_volume_path,
 };
@@ -333,6 +334,7 @@ impl Reader<'_> {
             }
             Ok(Entry::File { mode, content }) => {
                 self.add_file(at, &mount.source, mode, &content);
+                self.record(&self.expand_home(path), FileRole::Bound, mode, &content);
                 if mount.read_only {
                     self.note_item(at, "these files belong to the user of their service", path, "");
                 } else {

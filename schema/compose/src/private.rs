@@ -7,6 +7,7 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use scrap_schema::api::FileRole;
 use scrap_schema::spec::app::{
     MountKind, PrivateValues, ProjectFile, ServiceMount, escape, is_volume_path,
 };
@@ -129,7 +130,7 @@ impl Reader<'_> {
         let mode = mode.map(|mode| if has_owner { mode | 0o444 } else { mode });
         let variant = mode.map(|mode| format!("@{mode:o}")).unwrap_or_default();
         let source = format!("_{section}/{name}{variant}");
-        if let Some((executable, content)) = self.content(&name, definition) {
+        if let Some((executable, content)) = self.content(section, &name, definition) {
             self.add_file(definition, &source, mode.unwrap_or(0o444 | executable), &content);
         }
         Some(ServiceMount { read_only: true, ..mount(MountKind::Project, &source, &target) })
@@ -165,7 +166,7 @@ impl Reader<'_> {
     }
 
     /// Returns the permissions to execute a secret or a config, and its content.
-    fn content(&mut self, name: &str, definition: &Node) -> Option<(u32, Vec<u8>)> {
+    fn content(&mut self, section: &str, name: &str, definition: &Node) -> Option<(u32, Vec<u8>)> {
         if let Some(content) = definition.get("content") {
             return Some((0, self.text(content)?.plain().into_bytes()));
         }
@@ -184,7 +185,11 @@ impl Reader<'_> {
             return None;
         };
         match self.files.read(&path) {
-            Ok(Entry::File { mode, content }) => return Some((mode & 0o111, content)),
+            Ok(Entry::File { mode, content }) => {
+                let role = if section == "secrets" { FileRole::Secret } else { FileRole::Bound };
+                self.record(&path, role, mode, &content);
+                return Some((mode & 0o111, content));
+            }
             Ok(Entry::Folder(_)) => self.lack(at, &path, &ErrorKind::IsADirectory.into()),
             Err(error) => self.lack(at, &path, &error),
         }
@@ -201,10 +206,14 @@ impl Reader<'_> {
         for (source, (path, at)) in std::mem::take(&mut self.state.folders) {
             let needed = source.len() + FILE_OVERHEAD_BYTES;
             let read = self.read_folder(&path, &source, room.saturating_sub(needed));
+            let is_followed = self.is_only_read(&source);
+            match &read {
+                Ok((found, _)) if is_followed => self.record_directory(&path, &source, found),
+                _ => self.source.get_mut().left_out.extend([join("", &path)]),
+            }
             match read {
                 Ok((found, left)) => {
                     room = left;
-                    let is_followed = self.is_only_read(&source);
                     let in_secret = if is_followed { InSecret::Followed } else { InSecret::Once };
                     self.copy_later(&at, &path, &source, in_secret);
                     if is_followed {

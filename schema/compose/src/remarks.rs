@@ -28,7 +28,8 @@ pub struct Remark {
 
 impl Remark {
     /// Returns a remark without a line. An empty hint is none.
-    pub(crate) fn about(file: String, message: impl Into<String>, hint: &str) -> Self {
+    #[must_use]
+    pub fn about(file: String, message: impl Into<String>, hint: &str) -> Self {
         let hint = (!hint.is_empty()).then(|| hint.to_owned());
         Self { file, line: None, message: message.into(), hint }
     }

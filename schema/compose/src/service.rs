@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use scrap_schema::api::FileRole;
 use scrap_schema::image::ImageReference;
 use scrap_schema::spec::app::{Service, ServiceHealth};
 use scrap_schema::unit::Span;
@@ -228,7 +229,7 @@ impl Reader<'_> {
         if !exists && is_optional && path == ".env" {
             self.miss_environment();
         }
-        let text = exists.then(|| self.read_text(item, &path))??;
+        let text = exists.then(|| self.read_text(item, &path, FileRole::Variables))??;
         self.dotenv((&path, &text), is_raw.is_some(), values);
         Some(())
     }

@@ -121,7 +121,7 @@ impl Reader<'_> {
     }
 
     pub(crate) fn expand_home(&self, path: &str) -> String {
-        let home = path.strip_prefix('~').zip(self.files.variable("HOME"));
+        let home = path.strip_prefix('~').and_then(|it| Some((it, self.process_variable("HOME")?)));
         home.map_or_else(|| path.to_owned(), |(rest, home)| join(&home, &format!(".{rest}")))
     }
 

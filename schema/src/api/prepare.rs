@@ -29,6 +29,9 @@ pub struct PreparedView {
     /// The secret that the manifest of a compose project needs. Absent if the grain has it already.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secret: Option<PreparedSecret>,
+    /// The body of `PUT /v1/grains/{name}/source` after the change, with which the project can be edited later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<super::ProjectSource>,
     /// What behaves differently from Docker.
     pub notices: Vec<String>,
 }

@@ -39,6 +39,13 @@ pub(crate) enum ComposeCommand {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
+    /// Print the project that the cluster has for an application, without secret values
+    Show {
+        /// The application
+        grain: Name,
+        /// Print only this file, such as compose.yaml
+        file: Option<String>,
+    },
     /// Search a catalogue of applications, or write one as a project with random passwords
     New(super::ComposeNewArgs),
 }

@@ -18,6 +18,7 @@ use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 mod folder;
+pub(super) mod source;
 
 pub(super) use folder::{Folder, confine};
 
@@ -137,6 +138,7 @@ fn describe(word: &str, remark: &Remark) -> String {
 pub(super) async fn run(ctx: &Ctx, command: ComposeCommand) -> Result<()> {
     match command {
         ComposeCommand::Check { files } => check(ctx, &files),
+        ComposeCommand::Show { grain, file } => source::show(ctx, &grain, file.as_deref()).await,
         ComposeCommand::New(args) => super::catalogue::new(ctx, args).await,
         ComposeCommand::Run(args) => {
             super::exec::exec(ctx, ExecArgs { rescue: true, ..args }).await
@@ -189,6 +191,9 @@ pub(super) async fn read_for_cluster(
         Ok(present) => present,
     };
     let mut project = local.read(present.as_ref().and_then(app::app_of))?;
+    if present.is_some() {
+        source::note_edits(ctx, &mut project).await;
+    }
     let manifest = manifest_of(ctx, local, &mut project, present.as_ref(), replace).await?;
     Ok((project, manifest))
 }

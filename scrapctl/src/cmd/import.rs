@@ -76,6 +76,7 @@ pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<()> {
     }
     app::store_secret(ctx, &manifest, &project.private).await?;
     let times = run(ctx, &manifest, (&source, &data), &mut journal).await?;
+    compose::source::store(ctx, &project).await;
     report(ctx, &name, &source, &journal, times).await
 }
 

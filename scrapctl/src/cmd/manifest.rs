@@ -1,5 +1,6 @@
 //! Implements `apply` and `diff`.
 
+use scrap_compose::Project;
 use scrap_schema::api::{ApplyAction, ApplyView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind};
@@ -55,9 +56,12 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<()> {
 
 /// Applies manifests and projects in one change, and waits for its operations.
 pub(super) async fn submit(ctx: &Ctx, sources: &Sources, options: &Options) -> Result<()> {
-    let Request { call, notices, data, .. } =
+    let Request { call, notices, data, projects, .. } =
         request(ctx, sources, options, options.dry_run).await?;
     let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
+    for project in projects.iter().filter(|_| !options.dry_run) {
+        compose::source::store(ctx, project).await;
+    }
     for first in data {
         first.deliver(ctx, &mut applied).await?;
     }
@@ -166,6 +170,7 @@ struct Request {
     notices: Vec<String>,
     secrets: Vec<(Manifest, PrivateValues)>,
     data: Vec<FirstData>,
+    projects: Vec<Project>,
 }
 
 /// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
@@ -197,7 +202,8 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
     }
     let call = ApiCall::post(&["apply"]).json(&manifests).query_if("prune", options.prune.as_ref());
     let call = call.query_if("checkIndex", options.check_index).flag("dryRun", is_dry);
-    Ok(Request { call, notices, secrets, data })
+    let projects = projects.into_iter().map(|(_, project)| project).collect();
+    Ok(Request { call, notices, secrets, data, projects })
 }
 
 #[cfg(test)]

@@ -300,6 +300,7 @@ async fn version_in_file(
     app::pin_images(ctx, &mut manifest, true).await?;
     super::data::bound::prepare(ctx, (&local.folder, &project), &mut manifest, false).await?;
     app::store_secret(ctx, &manifest, &project.private).await?;
+    compose::source::store(ctx, &project).await;
     let spec: Option<&GrainSpec> =
         if let ManifestKind::Grain(spec) = &manifest.kind { Some(spec) } else { None };
     let version = spec.and_then(Version::of).filter(|version| !version.is_in(&view.spec));

@@ -21,6 +21,7 @@ mod export;
 mod grain;
 mod routes;
 mod shared;
+mod source;
 
 use cases::{REFUSALS, TRANSLATIONS};
 

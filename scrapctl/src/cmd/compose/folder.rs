@@ -178,6 +178,11 @@ impl Files for Folder {
         self.variables.get(name).cloned().or_else(of_process)
     }
 
+    fn is_secret(&self, path: &str) -> bool {
+        let decrypted = self.decrypted.borrow();
+        decrypted.contains_key(path) || decrypted.contains_key(&format!("{path}.sops"))
+    }
+
     fn hash(&self, path: &str) -> Option<String> {
         let (path, mut hasher) =
             (self.resolve(path).ok()?.canonicalize().ok()?, blake3::Hasher::new());

@@ -1,7 +1,9 @@
 //! Keeps the version of an application in step with its data: whatever replaces the data also selects the version that
 //! has written them.
 
+use scrap_schema::api::source_secret;
 use scrap_schema::codes::EventCode;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::{Snapshot, SnapshotName};
 use scrap_schema::spec::app::Version;
@@ -172,6 +174,23 @@ pub(super) fn remove_unused_secrets(change: &mut StateChange<'_>, secrets: &[Nam
             && !is_named(change.cluster, name)
             && change.cluster.secrets.remove(name).is_some()
         {
+            change.touch(Key::Secret(name.clone()));
+        }
+    }
+}
+
+/// Removes stored compose projects, unless another grain or a backup has the same name.
+pub(super) fn remove_unused_sources(change: &mut StateChange<'_>, secrets: &[Name]) {
+    for name in secrets {
+        let cluster = &*change.cluster;
+        let backed_up = cluster.series.values().map(|it| &it.record.definition.name);
+        let mut needed = backed_up
+            .filter_map(source_secret)
+            .chain(cluster.grains.values().flat_map(Grain::source_secrets));
+        // An older node would keep the secret.
+        let is_unused = cluster.all_run(Feature::Sources.since()) && needed.all(|it| it != *name);
+        drop(needed);
+        if is_unused && change.cluster.secrets.remove(name).is_some() {
             change.touch(Key::Secret(name.clone()));
         }
     }

@@ -16,10 +16,12 @@ use crate::api::request::state::{Api, json_response};
 use crate::logging::chain;
 
 /// Maximum size of a secret. A key or a certificate with its chain is smaller.
-const SECRET_MAX: usize = 64 << 10;
+pub(crate) const SECRET_MAX: usize = 64 << 10;
 
 fn view(cluster: &Cluster, name: &Name, secret: &SecretState) -> SecretView {
-    let uses = cluster.grains.values().filter(|grain| grain.spec.secrets.contains(name));
+    let uses = cluster.grains.values().filter(|grain| {
+        grain.spec.secrets.contains(name) || grain.source_secrets().any(|it| it == *name)
+    });
     let (by, set) = (secret.by.clone(), secret.set);
     SecretView { name: name.clone(), by, set, grains: uses.map(|it| it.name.clone()).collect() }
 }
@@ -50,6 +52,16 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
             ApiError::new(Code::BadRequest, detail).hint("send it as the body of the request")
         );
     }
+    api.propose(&request, put_command(&api, &name, &request.body)?).await?;
+    api.read(|cluster| {
+        let secret = cluster.secrets.get(&name);
+        let secret = secret.ok_or_else(|| ApiError::not_found("secret", &name))?;
+        Ok(json_response(cluster.index, view(cluster, &name, secret)))
+    })
+}
+
+/// Returns the command that stores a value.
+pub(crate) fn put_command(api: &Api, name: &Name, value: &[u8]) -> ApiResult<Command> {
     let unsealed = |error| {
         tracing::error!(error = chain(&error), "cannot encrypt a secret");
         ApiError::unavailable("the leader cannot encrypt secrets: see its log")
@@ -57,14 +69,17 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
     let sealer = api.daemon.certificates.files.sealer().map_err(unsealed)?.ok_or_else(|| {
         ApiError::unavailable("the leader cannot encrypt secrets yet: it does not have the CA key")
     })?;
-    let sealed = sealer.seal(&name, &request.body).map_err(unsealed)?;
-    let command = Command::PutSecret { name: name.clone(), sealed, key: sealer.id };
-    api.propose(&request, command).await?;
-    api.read(|cluster| {
-        let secret = cluster.secrets.get(&name);
-        let secret = secret.ok_or_else(|| ApiError::not_found("secret", &name))?;
-        Ok(json_response(cluster.index, view(cluster, &name, secret)))
-    })
+    let sealed = sealer.seal(name, value).map_err(unsealed)?;
+    Ok(Command::PutSecret { name: name.clone(), sealed, key: sealer.id })
+}
+
+/// Returns the value of a secret.
+pub(crate) fn open(api: &Api, name: &Name) -> ApiResult<Vec<u8>> {
+    let sealed = api.read(|cluster| cluster.secrets.get(name).map(|it| it.sealed.clone()));
+    let sealed = sealed.ok_or_else(|| ApiError::not_found("secret", name))?;
+    let sealer = api.daemon.certificates.files.sealer().ok().flatten();
+    let value = sealer.and_then(|sealer| sealer.open(name, &sealed));
+    value.ok_or_else(|| ApiError::unavailable("the leader cannot decrypt the secret"))
 }
 
 /// Lists the variables and files in which the secret of an application differs from new content.
@@ -76,12 +91,7 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
 pub(crate) async fn diff(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let name: Name = name.parse()?;
-    let sealed = api.read(|cluster| cluster.secrets.get(&name).map(|it| it.sealed.clone()));
-    let sealed = sealed.ok_or_else(|| ApiError::not_found("secret", &name))?;
-    let sealer = api.daemon.certificates.files.sealer().ok().flatten();
-    let stored = sealer.and_then(|sealer| sealer.open(&name, &sealed));
-    let stored =
-        stored.ok_or_else(|| ApiError::unavailable("the leader cannot decrypt the secret"))?;
+    let stored = open(&api, &name)?;
     // The message of the parser could contain a part of the secret.
     let parse = |what: &str, bytes: &[u8]| {
         serde_json::from_slice::<PrivateValues>(bytes).map_err(|_| {

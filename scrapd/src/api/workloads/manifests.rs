@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod merge;
 pub(crate) mod prepare;
+pub(crate) mod source;
 
 use std::borrow::Cow;
 use std::marker::PhantomData;

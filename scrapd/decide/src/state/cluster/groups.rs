@@ -30,6 +30,14 @@ impl Grain {
         format!("{} {}", self.noun(), self.name)
     }
 
+    /// Returns the secrets that can contain its compose projects, beginning with the one for its present name.
+    pub fn source_secrets(&self) -> impl Iterator<Item = Name> {
+        [&self.name]
+            .into_iter()
+            .chain(&self.former_names)
+            .filter_map(scrap_schema::api::source_secret)
+    }
+
     /// Returns whether this is a volume, or a grain that mounts one.
     #[must_use]
     pub fn shares(&self) -> bool {

@@ -43,7 +43,7 @@ pub(crate) fn exposed_secrets(cluster: &Cluster) -> BTreeSet<String> {
 }
 
 /// Describes some secrets. Leaves out those that a user cannot change: the variables of earlier versions of
-/// applications, and the passwords of earlier backups.
+/// applications, their stored projects, and the passwords of earlier backups.
 #[must_use]
 pub fn describe_secrets(
     cluster: &Cluster,
@@ -52,6 +52,7 @@ pub fn describe_secrets(
     let is_history = |name: &Name| {
         let mut earlier = cluster.grains.values().flat_map(|grain| &grain.app.earlier);
         earlier.any(|it| it.version.secret.as_ref() == Some(name))
+            || cluster.grains.values().flat_map(Grain::source_secrets).any(|it| it == *name)
             || cluster.targets.values().any(|it| it.spec.password.as_ref() == Some(name))
     };
     let describe = |name: &Name| {

@@ -2,14 +2,11 @@
 //!
 //! **Never:** let a compose project read a file or a variable of the node.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::{Component, Path, PathBuf};
-
 use axum::http::header;
 use axum::response::IntoResponse as _;
-use scrap_compose::{Entry, Files, Project, Remark, is_compose, translate};
-use scrap_schema::api::{PrepareBody, PreparedSecret, PreparedView};
+use scrap_compose::source::{self, MAIN_FILE};
+use scrap_compose::{Project, Remark, is_compose};
+use scrap_schema::api::{PrepareBody, PreparedSecret, PreparedView, ProjectSource};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::problem::FieldError;
@@ -22,9 +19,6 @@ use crate::api::request::input::ApiRequest;
 use crate::api::request::state::Api;
 use crate::api::view;
 
-/// The name of the text in a compose project.
-const MAIN_FILE: &str = "compose.yaml";
-
 /// Converts manifests or a compose project to the body of `POST /v1/apply`. This changes nothing.
 ///
 /// The pointer of an error in another file of a project is `/files/PATH`.
@@ -35,23 +29,27 @@ pub(crate) async fn prepare(api: Api, request: ApiRequest) -> ApiResult {
     let body: PrepareBody = request.json()?;
     api.catch_up().await;
     let work = tokio::task::spawn_blocking(move || {
-        let mut prepared = match is_compose(&body.text) || body.name.is_some() {
-            true => from_compose(&api, body)?,
-            false => {
-                PreparedView { manifests: parse("-", &body.text)?, secret: None, notices: vec![] }
-            }
+        let prepared = if is_compose(&body.text) || body.name.is_some() {
+            from_compose(&api, body)?
+        } else {
+            let mut manifests = parse("-", &body.text)?;
+            keep_digests(&api, &mut manifests);
+            PreparedView { manifests, secret: None, source: None, notices: vec![] }
         };
-        for Manifest { metadata, kind, .. } in &mut prepared.manifests {
-            if let ManifestKind::Grain(spec) = kind
-                && let Some(app) = &mut spec.app
-                && let Some(before) = present_grain(&api, &metadata.name).as_ref().and_then(app_of)
-            {
-                app.keep_digests(before);
-            }
-        }
         Ok(([(header::CACHE_CONTROL, "no-store")], api.json(prepared)).into_response())
     });
     work.await?
+}
+
+fn keep_digests(api: &Api, manifests: &mut [Manifest]) {
+    for Manifest { metadata, kind, .. } in manifests {
+        if let ManifestKind::Grain(spec) = kind
+            && let Some(app) = &mut spec.app
+            && let Some(before) = present_grain(api, &metadata.name).as_ref().and_then(app_of)
+        {
+            app.keep_digests(before);
+        }
+    }
 }
 
 fn present_grain(api: &Api, name: &Name) -> Option<Manifest> {
@@ -67,10 +65,15 @@ fn from_compose(
     api: &Api,
     PrepareBody { text, name, files }: PrepareBody,
 ) -> ApiResult<PreparedView> {
-    let files = files.into_iter().chain([(MAIN_FILE.to_owned(), text)]);
-    let files = SentFiles(files.map(|(path, content)| (normalized(&path), content)).collect());
-    let folder = name.as_ref().map_or("", Name::as_str);
-    let read = |before| translate(&[MAIN_FILE.to_owned()], folder, &files, before).map_err(refusal);
+    let mut sent = ProjectSource {
+        directory: name.map(|it| it.to_string()).unwrap_or_default(),
+        compose_files: vec![MAIN_FILE.to_owned()],
+        ..ProjectSource::default()
+    };
+    for (path, text) in files.into_iter().chain([(MAIN_FILE.to_owned(), text)]) {
+        source::write(&mut sent, &path, text);
+    }
+    let read = |before| source::translate(&sent, before).map_err(|it| refusal(it, Some(MAIN_FILE)));
     let mut project = read(None)?;
     let present = present_grain(api, &project.name);
     let before = present.as_ref().and_then(app_of);
@@ -82,17 +85,28 @@ fn from_compose(
             FieldError::new("", detail).with_hint("choose another name"),
         ]));
     }
+    prepare_project(api, project, present.as_ref(), Some(MAIN_FILE))
+}
+
+/// Returns what applies a translated project. `main` is the argument of [`refusal`].
+pub(super) fn prepare_project(
+    api: &Api,
+    mut project: Project,
+    present: Option<&Manifest>,
+    main: Option<&str>,
+) -> ApiResult<PreparedView> {
+    let before = present.and_then(app_of);
     project.without_copies("apply the project with `scrapctl`, which copies files of any size");
     if !project.missing.is_empty() {
-        return Err(refusal(project.missing));
+        return Err(refusal(project.missing, main));
     }
     if !api.read(|cluster| cluster.all_run(DaemonVersion::V0_1_7)) {
         project.for_older_nodes();
     }
     let mut notices = Vec::new();
-    let network = default_network(api, &project, present.as_ref(), &mut notices)?;
-    let document = project.document(present.as_ref(), network.as_deref());
-    let manifests = parse("x-scrap", &document.to_string()).map_err(|errors| {
+    let network = default_network(api, &project, present, &mut notices)?;
+    let document = project.document(present, network.as_deref());
+    let mut manifests = parse("x-scrap", &document.to_string()).map_err(|errors| {
         let without_place = |it| FieldError { line: None, column: None, ..it };
         bad_manifest(errors.field_errors().into_iter().map(without_place).collect())
     })?;
@@ -100,13 +114,15 @@ fn from_compose(
         Some(hint) => format!("{}; {hint}", it.message),
         None => it.message.clone(),
     };
-    manifests.iter().for_each(|manifest| project.note_sizes(present.as_ref(), manifest));
+    manifests.iter().for_each(|manifest| project.note_sizes(present, manifest));
     let notices = project.notices.iter().map(describe).chain(notices).collect();
     // The stored secret can have the files of bound folders, which its name does not depend on.
     let name = manifests.first().and_then(app_of).and_then(|app| app.secret.clone());
     let name = name.filter(|name| before.is_none_or(|it| it.secret.as_ref() != Some(name)));
     let value = serde_json::to_string(&project.private).unwrap_or_default();
-    Ok(PreparedView { manifests, secret: name.map(|name| PreparedSecret { name, value }), notices })
+    keep_digests(api, &mut manifests);
+    let secret = name.map(|name| PreparedSecret { name, value });
+    Ok(PreparedView { manifests, secret, source: Some(project.source), notices })
 }
 
 /// Returns the only network of the cluster, if the project needs one.
@@ -134,40 +150,14 @@ fn default_network(
     Ok(names.pop())
 }
 
-fn refusal(remarks: Vec<Remark>) -> ApiError {
+/// Converts the errors of a project. Those in the file `main` have an empty pointer.
+pub(super) fn refusal(remarks: Vec<Remark>, main: Option<&str>) -> ApiError {
     let fault = |Remark { file, line, message, hint }| {
-        let pointer = match normalized(&file).to_string_lossy().as_ref() {
-            MAIN_FILE => String::new(),
+        let pointer = match file.trim_start_matches("./") {
+            file if main == Some(file) => String::new(),
             other => format!("/files/{}", other.replace('~', "~0").replace('/', "~1")),
         };
         FieldError { line, hint, ..FieldError::new(pointer, message) }
     };
     bad_manifest(remarks.into_iter().map(fault).collect())
-}
-
-fn normalized(path: &str) -> PathBuf {
-    Path::new(path).components().filter(|part| *part != Component::CurDir).collect()
-}
-
-/// The files of a request. A folder exists if a file is in it, and a script is executable.
-struct SentFiles(BTreeMap<PathBuf, String>);
-
-impl Files for SentFiles {
-    fn read(&self, path: &str) -> io::Result<Entry> {
-        let path = normalized(path);
-        if let Some(text) = self.0.get(&path) {
-            let mode = if text.starts_with("#!") { 0o755 } else { 0o644 };
-            return Ok(Entry::File { mode, content: text.clone().into_bytes() });
-        }
-        let inside = self.0.keys().filter_map(|it| it.strip_prefix(&path).ok()?.iter().next());
-        let names: BTreeSet<String> = inside.map(|it| it.to_string_lossy().into_owned()).collect();
-        match names.is_empty() {
-            true => Err(io::ErrorKind::NotFound.into()),
-            false => Ok(Entry::Folder(names.into_iter().collect())),
-        }
-    }
-
-    fn variable(&self, _: &str) -> Option<String> {
-        None
-    }
 }

@@ -1,0 +1,86 @@
+//! Stores the files of a compose project in the cluster, where the dashboard edits them, and implements `compose show`.
+
+use scrap_compose::{Project, Remark};
+use scrap_schema::api::SourceView;
+use scrap_schema::id::Name;
+use scrap_schema::problem::Code;
+
+use crate::client::call::ApiCall;
+use crate::cmd::{Ctx, show};
+use crate::failure::{CommandFailure, Result};
+use crate::render::text::clean;
+
+async fn read(ctx: &Ctx, grain: &Name) -> Result<SourceView> {
+    ctx.client.get(&["grains", grain.as_str(), "source"]).await
+}
+
+/// Stores the files of a project that was applied. The application runs without them, so a failure is only a note.
+pub(crate) async fn store(ctx: &Ctx, project: &Project) {
+    let call = ApiCall::put(&["grains", project.name.as_str(), "source"]).json(&project.source);
+    // Older nodes lack this route, and a token for single grains may not use it.
+    if let Err(failure) = ctx.client.send(&call).await
+        && !failure.has_code(Code::NotFound)
+        && !failure.has_code(Code::Forbidden)
+    {
+        let why = clean(&failure.to_string());
+        ctx.print.note(&format!("note: the dashboard cannot edit {}: {why}", project.name));
+    }
+}
+
+/// Adds a notice if the project replaces edits in the dashboard.
+pub(super) async fn note_edits(ctx: &Ctx, project: &mut Project) {
+    let Ok(SourceView { edited: true, by, at, .. }) = read(ctx, &project.name).await else {
+        return;
+    };
+    let (name, time) = (&project.name, ctx.clock().format_time(at));
+    let message = format!("these files replace the edit of {name} by {by} ({time})");
+    let hint = "the tab Compose of the dashboard can undo this";
+    let file = project.source.compose_files.first().cloned().unwrap_or_default();
+    project.notices.push(Remark::about(file, message, hint));
+}
+
+/// Runs `compose show`.
+pub(super) async fn show(ctx: &Ctx, grain: &Name, path: Option<&str>) -> Result<()> {
+    let mut view = read(ctx, grain).await?;
+    if !view.current {
+        ctx.print.note(&format!("note: the services of {grain} were changed without these files"));
+    }
+    for (service, image) in &view.images {
+        ctx.print.note(&clean(&format!("note: service {service} was updated to {image}")));
+    }
+    if let Some(path) = path {
+        view.files.retain(|it| it.path == path);
+        view.variables.retain(|it| it.file == path);
+        if view.files.is_empty() {
+            let message = format!("the project of {grain} has no file `{}`", clean(path));
+            let hint = format!("`scrapctl compose show {grain}` prints all files");
+            return Err(CommandFailure::usage_with_hint(message, hint));
+        }
+    }
+    show::text(ctx, &view, |_| text(&view, path.is_none()))
+}
+
+/// Returns the files. A hidden variable is a comment, so that the text cannot empty a password.
+fn text(view: &SourceView, has_titles: bool) -> String {
+    let variables = |path: &str| -> String {
+        let in_file = view.variables.iter().filter(|it| it.file == path);
+        in_file
+            .map(|it| match &it.value {
+                Some(value) => format!("{}={value}\n", it.name),
+                None => format!("# {} is hidden\n", it.name),
+            })
+            .collect()
+    };
+    let files =
+        view.files.iter().map(|it| (&*it.path, it.text.clone().unwrap_or(variables(&it.path))));
+    let environment = Some(("environment", variables(""))).filter(|it| !it.1.is_empty());
+    let part = |(path, text): (&str, String)| {
+        let title = has_titles.then(|| format!("# --- {}\n", clean(path)));
+        let text = if text.is_empty() { "# empty or hidden" } else { &text };
+        let lines = text
+            .lines()
+            .map(|line| line.split('\t').map(clean).collect::<Vec<_>>().join("\t") + "\n");
+        title.into_iter().chain(lines).collect::<String>()
+    };
+    files.chain(environment).map(part).collect()
+}

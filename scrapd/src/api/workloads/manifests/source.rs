@@ -1,0 +1,264 @@
+//! `/v1/grains/{name}/source`: keeps the compose project of an application, so that it can be edited as it was written.
+//! One secret for each grain contains its last projects. The present one is the newest that describes its services, so
+//! the project follows an undo or a restore without being part of the spec.
+//!
+//! **Never:** return a value that [`scrap_compose::source`] hides.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
+use scrap_compose::{Project, Remark, source};
+use scrap_decide::state::cluster::Cluster;
+use scrap_host::os::clock;
+use scrap_schema::api::{PreparedView, ProjectSource, SourceEdit, SourceView, source_secret};
+use scrap_schema::feature::Feature;
+use scrap_schema::id::Name;
+use scrap_schema::manifest::Manifest;
+use scrap_schema::problem::Code;
+use scrap_schema::spec::app::App;
+use scrap_schema::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::prepare::{prepare_project, refusal};
+use crate::api::access::tokens::no_store;
+use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::input::{ApiRequest, Head, Named};
+use crate::api::request::state::{Api, find_grain};
+use crate::api::settings::secrets::{self, SECRET_MAX};
+use crate::api::view;
+
+/// Number of projects that are kept for a grain, if they fit into its secret.
+const KEPT: usize = 8;
+/// Limit of their size before the compression.
+const JSON_MAX: usize = 4 << 20;
+const APPLY_AGAIN: &str =
+    "apply it again with `scrapctl apply -f compose.yaml`; unchanged services keep running";
+
+/// A project in the secret.
+#[derive(Clone, Serialize, Deserialize)]
+struct Stored {
+    revision: u64,
+    by: String,
+    at: Timestamp,
+    edited: bool,
+    source: ProjectSource,
+}
+
+/// An application with its projects.
+struct History {
+    manifest: Manifest,
+    app: App,
+    /// Newest first.
+    projects: Vec<Stored>,
+    /// The position of the project that describes the services, and its translation.
+    present: Option<(usize, Project)>,
+}
+
+impl History {
+    async fn read(api: &Api, name: String) -> ApiResult<Self> {
+        let api = api.clone();
+        tokio::task::spawn_blocking(move || Self::read_blocking(&api, &name)).await?
+    }
+
+    fn read_blocking(api: &Api, name: &str) -> ApiResult<Self> {
+        let (manifest, app, secret) = api.read(|cluster: &Cluster| {
+            let grain = find_grain(cluster, name)?;
+            let app = grain.spec.app.clone().ok_or_else(|| {
+                ApiError::new(Code::NotFound, format!("{} is no application", grain.title()))
+                    .hint(format!("change it with `scrapctl edit {}`", grain.name))
+            })?;
+            let secret = grain.source_secrets().find(|it| cluster.secrets.contains_key(it));
+            Ok::<_, ApiError>((view::grain_manifest(grain), app, secret))
+        })?;
+        // A secret of a lost key counts as empty, so that the next `apply` replaces it.
+        let packed = secret.and_then(|name| secrets::open(api, &name).ok());
+        let json = packed.and_then(|it| zstd::bulk::decompress(&it, JSON_MAX).ok());
+        let projects: Vec<Stored> =
+            json.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
+        let mut present = None;
+        for (position, stored) in projects.iter().enumerate() {
+            let project = source::translate(&stored.source, Some(&app)).ok();
+            let Some(project) = project.filter(|it| it.describes(&app)) else { continue };
+            let is_exact = updated_images(&project, &app).is_empty();
+            if is_exact || present.is_none() {
+                present = Some((position, project));
+            }
+            if is_exact {
+                break;
+            }
+        }
+        Ok(Self { manifest, app, projects, present })
+    }
+
+    fn position(&self) -> usize {
+        self.present.as_ref().map_or(0, |it| it.0)
+    }
+
+    /// Returns the project that users see and edit.
+    fn shown(&self) -> ApiResult<&Stored> {
+        self.projects.get(self.position()).ok_or_else(|| {
+            let name = &self.manifest.metadata.name;
+            ApiError::new(Code::NotFound, format!("the cluster has no compose project of {name}"))
+                .hint(APPLY_AGAIN)
+        })
+    }
+
+    fn previous(&self) -> Option<&Stored> {
+        self.projects.get(self.position() + 1)
+    }
+
+    /// Stores a project as the newest one. The present one is next, because the grain may not accept the new one.
+    async fn add(
+        mut self,
+        api: &Api,
+        request: &ApiRequest,
+        source: ProjectSource,
+        edited: bool,
+    ) -> ApiResult<()> {
+        let shown = self.shown().ok().filter(|it| it.source == source && it.edited == edited);
+        if shown.is_some() && self.position() == 0 {
+            return Ok(());
+        }
+        let name = &self.manifest.metadata.name;
+        let secret: Name =
+            source_secret(name).ok_or_else(|| ApiError::internal("the secret has no name"))?;
+        let revision = self.projects.iter().map(|it| it.revision).max().unwrap_or(0) + 1;
+        self.projects.drain(..self.present.as_ref().map_or(0, |it| it.0));
+        self.projects.retain(|it| it.source != source);
+        let (by, at) = (request.principal.who.clone(), clock::wall());
+        self.projects.insert(0, Stored { revision, by, at, edited, source });
+        let packed = tokio::task::spawn_blocking(move || pack(&self.projects)).await?;
+        let packed = packed.ok_or_else(|| {
+            let detail = "the files of the project need more than 64 KiB, even if compressed";
+            ApiError::new(Code::BadRequest, detail)
+                .hint("edit its files on your machine, and apply them with `scrapctl apply`")
+        })?;
+        let command = secrets::put_command(api, &secret, &packed)?;
+        api.propose_next(request, command).await??;
+        Ok(())
+    }
+}
+
+/// Compresses as many of the projects as fit into a secret.
+fn pack(projects: &[Stored]) -> Option<Vec<u8>> {
+    (1..=projects.len().min(KEPT)).rev().find_map(|count| {
+        let json = serde_json::to_vec(projects.get(..count)?).ok()?;
+        let packed = zstd::bulk::compress(&json, zstd::DEFAULT_COMPRESSION_LEVEL).ok()?;
+        (json.len() <= JSON_MAX && packed.len() <= SECRET_MAX).then_some(packed)
+    })
+}
+
+/// Returns the services that run another image than a project names.
+fn updated_images(project: &Project, app: &App) -> BTreeMap<String, String> {
+    let running = app.services.iter().map(|(name, it)| (name.clone(), it.image.clone()));
+    running
+        .filter(|(name, image)| project.app.services.get(name).is_some_and(|it| it.image != *image))
+        .collect()
+}
+
+/// Returns the compose project of an application, without secret values.
+#[utoipa::path(get, path = "/v1/grains/{name}/source", operation_id = "get_source", tag = "apply",
+    responses((status = 200, description = "The project", body = SourceView)))]
+pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
+    head.query(&[])?;
+    let history = History::read(&api, name).await?;
+    let Stored { revision, by, at, edited, source } = history.shown()?.clone();
+    let images = history.present.as_ref().map(|it| updated_images(&it.1, &history.app));
+    Ok(no_store(api.json(SourceView {
+        revision,
+        by,
+        at,
+        edited,
+        current: images.is_some(),
+        can_undo: history.previous().is_some(),
+        images: images.unwrap_or_default(),
+        files: source::files(&source),
+        variables: source::variables(&source),
+    })))
+}
+
+/// Stores the compose project that was applied to an application. This does not change the application.
+#[utoipa::path(put, path = "/v1/grains/{name}/source", operation_id = "put_source", tag = "apply",
+    request_body = ProjectSource,
+    responses((status = 204, description = "It is stored, unless a node is older than version 0.1.7")))]
+pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
+    request.query(&[])?;
+    let source = request.json()?;
+    let history = History::read(&api, name).await?;
+    if api.read(|cluster| cluster.all_run(Feature::Sources.since())) {
+        history.add(&api, &request, source, false).await?;
+    }
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Edits the compose project of an application, and returns the body of `POST /v1/apply` that applies the edit.
+///
+/// It stores the edited project and the secret that the manifest needs. The pointer of an error is `/files/PATH`.
+#[utoipa::path(post, path = "/v1/grains/{name}/source", operation_id = "edit_source", tag = "apply",
+    params(("dryRun" = Option<bool>, Query, description = "Store nothing")),
+    request_body = SourceEdit,
+    responses((status = 200, description = "The manifests", body = PreparedView)))]
+pub(crate) async fn edit(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
+    let is_dry = request.query(&["dryRun"])?.flag("dryRun")?;
+    let edit: SourceEdit = request.json()?;
+    let (history, for_work) = (History::read(&api, name).await?, api.clone());
+    let (history, mut prepared) = tokio::task::spawn_blocking(move || {
+        let project = edited_project(&history, &edit)?;
+        let prepared = prepare_project(&for_work, project, Some(&history.manifest), None)?;
+        Ok::<_, ApiError>((history, prepared))
+    })
+    .await??;
+    let (secret, source) = (prepared.secret.take(), prepared.source.take());
+    if let Some(source) = source.filter(|_| !is_dry) {
+        history.add(&api, &request, source, true).await?;
+        if let Some(secret) = secret {
+            let command = secrets::put_command(&api, &secret.name, secret.value.as_bytes())?;
+            api.propose_next(&request, command).await??;
+        }
+    }
+    Ok(no_store(api.json(prepared)))
+}
+
+fn edited_project(history: &History, edit: &SourceEdit) -> ApiResult<Project> {
+    let (shown, name) = (history.shown()?, &history.manifest.metadata.name);
+    if shown.revision != edit.revision {
+        let detail = format!("the project of {name} has changed since it was read");
+        return Err(
+            ApiError::new(Code::Conflict, detail).hint("read it again, and repeat the edit")
+        );
+    }
+    let base = if edit.undo { history.previous() } else { Some(shown) };
+    let base = base.ok_or_else(|| {
+        ApiError::new(Code::Conflict, format!("the cluster has no earlier project of {name}"))
+            .hint("edit the files instead")
+    })?;
+    let mut edited = base.source.clone();
+    source::edit(&mut edited, edit).map_err(|remark| refusal(vec![remark], None))?;
+    let mut project =
+        source::translate(&edited, Some(&history.app)).map_err(|all| refusal(all, None))?;
+    // A renamed grain keeps the name in its files.
+    if project.name != *name && history.present.as_ref().is_none_or(|it| it.1.name != project.name)
+    {
+        let file = edited.compose_files.first().cloned().unwrap_or_default();
+        let message = format!("the files name the project {}, not {name}", project.name);
+        let hint = format!("write `name: {name}`, or rename it with `scrapctl rename`");
+        return Err(refusal(vec![Remark::about(file, message, &hint)], None));
+    }
+    // Otherwise each edit would undo the last update.
+    let named = history.present.iter().flat_map(|it| &it.1.app.services);
+    for (service, before) in named {
+        if let Some(new) =
+            project.app.services.get_mut(service).filter(|it| it.image == before.image)
+            && let Some(running) = history.app.services.get(service)
+        {
+            new.image.clone_from(&running.image);
+        }
+    }
+    for path in edited.files.into_keys().filter(|it| !project.source.files.contains_key(it)) {
+        let message = format!("`{path}` is not kept, because the project does not read it");
+        let hint = "name it in a compose file; a bound directory needs `:ro`";
+        project.notices.push(Remark::about(path, message, hint));
+    }
+    Ok(project)
+}
