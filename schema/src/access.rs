@@ -88,6 +88,29 @@ pub struct Grant {
     pub until: Timestamp,
 }
 
+/// What the token of a browser, or a passkey, has in addition to its permissions.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Device {
+    /// Its name for people.
+    pub name: String,
+    /// The tokens from which it descends, oldest first: a passkey from the session that has added it, and a session
+    /// from its passkey.
+    pub ancestors: Vec<Name>,
+    /// When the passkeys expire that descend from it.
+    pub passkeys_until: Timestamp,
+    /// The credential, if this is a passkey. Such a token has no secret.
+    pub passkey: Option<Passkey>,
+}
+
+/// The public part of a WebAuthn credential.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Passkey {
+    /// The host name for which it is valid.
+    pub host: String,
+    /// Its id, key and counter, in the JSON of `webauthn-rs`.
+    pub credential: String,
+}
+
 /// The machine that an invitation is for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -84,7 +84,10 @@ pub use nodes::{NodeState, NodeStatus, NodeView, VolumePoolView};
 pub use power::{PowerBody, WakeBody, WakeView};
 pub use prepare::{PrepareBody, PreparedSecret, PreparedView};
 pub use quorum::{MemberView, QuorumView};
-pub use session::{LinkBody, LinkView, SessionBody, SessionUser, SessionView};
+pub use session::{
+    ChallengeBody, ChallengeView, LinkBody, LinkView, PasskeyBody, PasskeyResponse, SessionBody,
+    SessionUser, SessionView,
+};
 pub use source::{
     FileRole, ProjectSource, SourceContent, SourceEdit, SourceFile, SourceFileView, SourceVariable,
     SourceView, source_secret,

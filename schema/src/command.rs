@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::Grant;
+use crate::access::{Device, Grant};
 use crate::audit::Note;
 use crate::availability::OutageReport;
 use crate::fence::ConfirmedBy;
@@ -189,8 +189,14 @@ pub enum Command {
     // --- tokens
     /// Creates a token from the hash of its secret and its permissions.
     CreateToken { name: Name, digest: String, grant: Grant },
-    /// Revokes a token.
+    /// Creates the token of a browser, or a passkey.
+    AddDevice { name: Name, digest: String, grant: Grant, device: Box<Device> },
+    /// Records that a browser has used a token. `credential` is the new state of a passkey.
+    RecordTokenUse { name: Name, credential: Option<String> },
+    /// Revokes a token, and the passkeys and sessions that descend from it.
     RevokeToken { name: Name },
+    /// Revokes the token of a browser, and keeps its passkeys.
+    SignOut { name: Name },
     /// Records that a client has used an invitation with a wrong secret.
     #[serde(rename = "blame-token")]
     RecordFailedInvitation { name: Name },

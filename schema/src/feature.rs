@@ -86,6 +86,7 @@ features! {
         VolumePools: "`pool` of volumes",
         Tunnels: "tunnels, a name for the dashboard, and placement by the subnets of nodes",
         NotifierFilters: "`severity` and `grains` of notifiers",
+        Passkeys: "passkeys, and the names and the last use of devices",
         Sources: "editing compose projects in the dashboard",
     }
 }

@@ -80,13 +80,15 @@ pub(crate) fn locked(why: tokio::sync::watch::Receiver<String>) -> Router {
 
 /// Returns the router of the whole API.
 pub fn routes(daemon: Arc<Daemon>) -> Router {
-    let api = Api { daemon, forecasts: Arc::default(), links: Arc::default() };
+    let (forecasts, links, challenges) = Default::default();
+    let api = Api { daemon, forecasts, links, challenges };
     let (router, _) = local_routes().merge(leader_routes()).split_for_parts();
     let router = router
         .fallback(server::request_log::not_found)
         .method_not_allowed_fallback(server::request_log::method_not_allowed)
         .with_state(api.clone())
         .layer(Extension(api.clone()))
+        .layer(from_fn_with_state(api.clone(), browser::visit::attend))
         .layer(from_fn_with_state(api, access::authorization::authenticate_layer))
         .layer(from_fn(server::request_log::trace_request));
     Router::new().fallback_service(router).layer(from_fn(browser::translate))
@@ -275,6 +277,8 @@ fn access_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
         .add(ADMIN, routes!(access::tokens::revoke))
         .add(ADMIN, routes!(browser::session::create_link))
+        .add(RequiredRole::Nothing, routes!(browser::passkeys::challenge))
+        .add(RequiredRole::Some(Role::Viewer), routes!(browser::passkeys::add))
         .add(RequiredRole::Some(Role::Viewer), routes!(access::login::view))
         .add(RequiredRole::Nothing, routes!(access::login::begin))
         .add(RequiredRole::Nothing, routes!(access::login::end))

@@ -67,6 +67,7 @@ pub struct TokenBody {
 
 /// A token, as the API returns it: without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct TokenView {
     /// Name of the token.
     pub name: Name,
@@ -87,6 +88,18 @@ pub struct TokenView {
     /// The node that has joined with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<String>,
+    /// The name of the device, for the session of a browser and for a passkey.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<String>,
+    /// When a browser has last used it, to within an hour.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_use: Option<Timestamp>,
+    /// Whether it is a passkey.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub passkey: bool,
+    /// The nearest token from which it descends. Revoking that token also revokes this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<Name>,
 }
 
 /// Response of `POST /v1/tokens`. The secret cannot be read again later.

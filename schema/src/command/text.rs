@@ -44,10 +44,11 @@ impl fmt::Display for Command {
             Self::RecoverCluster { generation, node } => {
                 write!(f, "recover the cluster from node {node} as generation {generation}")
             }
-            Self::CreateToken { name, grant, .. } => {
+            Self::CreateToken { name, grant, .. } | Self::AddDevice { name, grant, .. } => {
                 write!(f, "create token {name} with role {}", grant.role)
             }
-            Self::RevokeToken { name } => write!(f, "revoke token {name}"),
+            Self::RecordTokenUse { name, .. } => write!(f, "token {name} was used"),
+            Self::RevokeToken { name } | Self::SignOut { name } => write!(f, "revoke token {name}"),
             Self::RecordFailedInvitation { name } => {
                 write!(f, "token {name} was used with a wrong secret")
             }

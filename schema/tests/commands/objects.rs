@@ -1,6 +1,6 @@
 //! Samples of commands about policies, tokens, secrets, networks, templates and the definitions of grains.
 
-use scrap_schema::access::{Grant, Invited, Role};
+use scrap_schema::access::{Device, Grant, Invited, Passkey, Role};
 use scrap_schema::audit::Note;
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition};
 use scrap_schema::id::{NodeId, TemplateId};
@@ -47,7 +47,23 @@ pub(crate) fn of_people() -> Vec<Command> {
                 until: AT,
             },
         },
+        Command::AddDevice {
+            name: name("passkey-1"),
+            digest: String::new(),
+            grant: Grant { role: Role::Owner, grains: labels(), node: None, until: AT },
+            device: Box::new(Device {
+                name: "iPhone".to_owned(),
+                ancestors: vec![name("link-1")],
+                passkeys_until: AT,
+                passkey: Some(Passkey {
+                    host: "home.test".to_owned(),
+                    credential: "{}".to_owned(),
+                }),
+            }),
+        },
+        Command::RecordTokenUse { name: name("passkey-1"), credential: Some("{}".to_owned()) },
         Command::RevokeToken { name: name("laptop") },
+        Command::SignOut { name: name("link-1") },
         Command::RecordFailedInvitation { name: name("door") },
         Command::PutSecret { name: name("db"), sealed: "AAAA".to_owned(), key: "5f".to_owned() },
         Command::DeleteSecret { name: name("db") },

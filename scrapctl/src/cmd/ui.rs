@@ -30,7 +30,7 @@ pub(crate) async fn ui(ctx: &Ctx, args: UiArgs) -> Result<()> {
 async fn print_link(ctx: &Ctx, args: UiArgs) -> Result<()> {
     let role = if args.owner.is_some() { Role::Owner } else { args.role.unwrap_or(Role::Viewer) };
     let grains = args.owner.into_iter().map(|owner| ("owner".to_owned(), owner)).collect();
-    let body = LinkBody { role, grains, expires: args.expires };
+    let body = LinkBody { role, grains, expires: args.expires, device: args.device };
     let link: LinkView = ctx.client.post(&["session", "links"], &body).await?;
     if !ctx.is_for_people() {
         return show::text(ctx, &link, |_| String::new());

@@ -186,8 +186,17 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::PutSecret { name, sealed, key } => secrets::put(change, name, sealed, key),
         Command::DeleteSecret { name } => secrets::delete(change, name),
         Command::AppendAuditEntries { node, notes } => Ok(audit::note(change, *node, notes)),
-        Command::CreateToken { name, digest, grant } => tokens::create(change, name, digest, grant),
-        Command::RevokeToken { name } => tokens::revoke(change, name),
+        Command::CreateToken { name, digest, grant } => {
+            tokens::create(change, name, digest, grant, None)
+        }
+        Command::AddDevice { name, digest, grant, device } => {
+            tokens::create(change, name, digest, grant, Some(device))
+        }
+        Command::RecordTokenUse { name, credential } => {
+            tokens::record_use(change, name, credential.as_deref())
+        }
+        Command::RevokeToken { name } => tokens::revoke_with_descendants(change, name),
+        Command::SignOut { name } => tokens::revoke(change, name),
         Command::RecordFailedInvitation { name } => tokens::record_failed_attempt(change, name),
         Command::PutPolicy { name, if_index, policy } => {
             policies::put(change, name, *if_index, policy)

@@ -1,15 +1,16 @@
 //! What a browser needs in front of the API: the files of the dashboard, a cookie instead of the header
 //! `Authorization`, WebSockets, and compression (`docs/decisions/0049-dashboard.md`).
 //!
-//! **Invariant:** it only translates requests. Each of them passes the same authentication and authorization as any
-//! other.
+//! **Invariant:** each request of a browser passes the same authentication and authorization as any other.
 
 mod cookie;
 mod files;
 mod header_text;
 mod manual;
+pub(super) mod passkeys;
 pub(super) mod session;
 mod socket;
+pub(super) mod visit;
 
 use std::io::Write as _;
 

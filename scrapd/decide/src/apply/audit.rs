@@ -74,9 +74,10 @@ fn audited_objects<'a>(cluster: &'a Cluster, command: &'a Command) -> Vec<Audite
         }
         Command::PutObject { name, object: ObjectSpec { kind, .. }, .. }
         | Command::DeleteObject { kind, name, .. } => vec![AuditedObject::Object(kind, name)],
-        Command::CreateToken { name, .. } | Command::RevokeToken { name } => {
-            vec![AuditedObject::Token(name)]
-        }
+        Command::CreateToken { name, .. }
+        | Command::AddDevice { name, .. }
+        | Command::RevokeToken { name }
+        | Command::SignOut { name } => vec![AuditedObject::Token(name)],
         Command::PutSecret { name, .. } | Command::DeleteSecret { name } => {
             vec![AuditedObject::Secret(name)]
         }

@@ -176,10 +176,14 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         Command::Backup(command) => is_backup_report_of(node, command),
         // A client that guesses the secret of an invitation can contact any node.
         Command::RecordFailedInvitation { .. } => true,
+        // So can a browser.
+        Command::RecordTokenUse { credential, .. } => credential.is_none(),
         Command::FormCluster { .. }
         | Command::AddNode { .. }
         | Command::CreateToken { .. }
+        | Command::AddDevice { .. }
         | Command::RevokeToken { .. }
+        | Command::SignOut { .. }
         | Command::PutSecret { .. }
         | Command::DeleteSecret { .. }
         | Command::SuspectNode { .. }

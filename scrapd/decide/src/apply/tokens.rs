@@ -1,6 +1,6 @@
 //! Commands about tokens. Also checks the invitation of a new node and uses it up.
 
-use scrap_schema::access::{Grant, Invited, Role};
+use scrap_schema::access::{Device, Grant, Invited, Role};
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::NewNode;
 use scrap_schema::id::{Name, NodeId};
@@ -12,6 +12,8 @@ use crate::state::refusal::Refusal;
 
 /// After this many attempts with a wrong secret an invitation becomes invalid.
 const WRONG_MAX: u32 = 5;
+/// Maximum number of valid passkeys and sessions that descend from one token. Users without the role `admin` create them.
+const DESCENDANTS_MAX: usize = 100;
 /// How long an expired token is still listed.
 const REMEMBERED: Span = Span::from_secs(7 * 24 * 3_600);
 
@@ -20,7 +22,9 @@ pub(super) fn create(
     name: &Name,
     digest: &str,
     grant: &Grant,
+    device: Option<&Device>,
 ) -> Result<Outcome, Refusal> {
+    device.map(|it| check_ancestors(change, &it.ancestors)).transpose()?;
     grant.check().map_err(|(why, _)| Refusal::Invalid { why: why.to_owned() })?;
     if grant.until <= change.at {
         return Err(Refusal::Invalid { why: "the token would already have expired".to_owned() });
@@ -47,19 +51,73 @@ pub(super) fn create(
         created: change.at,
         used: None,
         wrong: 0,
+        device: device.cloned().map(Box::new),
+        last_use: device.map(|_| change.at),
     };
     change.cluster.tokens.insert(name.clone(), token);
     change.touch(Key::Token(name.clone()));
-    let message = match &grant.node {
-        Some(invited) => format!(
+    let message = match (&grant.node, device) {
+        (Some(invited), _) => format!(
             "{by} created an invitation for {}, valid until {}",
             display_name(invited),
             grant.until
         ),
-        None => format!("token {name} with role {} was created by {by}", grant.role),
+        (None, None) => format!("token {name} with role {} was created by {by}", grant.role),
+        (None, Some(Device { name: device, .. })) => {
+            format!("token {name} for {device} with role {} was created by {by}", grant.role)
+        }
     };
     change.emit_info(EventCode::TokenCreated, EventSubject::object("tokens", name), message);
     Ok(Outcome::Done)
+}
+
+fn check_ancestors(change: &StateChange<'_>, ancestors: &[Name]) -> Result<(), Refusal> {
+    let Some((first, parent)) = ancestors.first().zip(ancestors.last()) else { return Ok(()) };
+    let tokens = &change.cluster.tokens;
+    let valid = tokens.values().filter(|it| it.descends_from(first) && !it.has_ended(change.at));
+    if !tokens.contains_key(parent) {
+        Err(Refusal::not_found("token", parent))
+    } else if valid.count() >= DESCENDANTS_MAX {
+        Err(Refusal::Impossible {
+            why: format!(
+                "this user has {DESCENDANTS_MAX} passkeys and sessions, which is the maximum"
+            ),
+            hint:
+                "an admin can remove some: `scrapctl token ls`, then `scrapctl token revoke TOKEN`"
+                    .to_owned(),
+        })
+    } else {
+        Ok(())
+    }
+}
+
+pub(super) fn record_use(
+    change: &mut StateChange<'_>,
+    name: &Name,
+    credential: Option<&str>,
+) -> Result<Outcome, Refusal> {
+    let token =
+        change.cluster.tokens.get_mut(name).ok_or_else(|| Refusal::not_found("token", name))?;
+    token.last_use = Some(change.at);
+    let passkey = token.device.as_mut().and_then(|it| it.passkey.as_mut());
+    if let Some((passkey, credential)) = passkey.zip(credential) {
+        credential.clone_into(&mut passkey.credential);
+    }
+    change.touch(Key::Token(name.clone()));
+    Ok(Outcome::Done)
+}
+
+/// Revokes a token with its passkeys and their sessions. Otherwise its holder could keep access through a passkey.
+pub(super) fn revoke_with_descendants(
+    change: &mut StateChange<'_>,
+    name: &Name,
+) -> Result<Outcome, Refusal> {
+    let outcome = revoke(change, name)?;
+    let descendants = change.cluster.tokens.iter().filter(|(_, token)| token.descends_from(name));
+    for descendant in descendants.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        revoke(change, &descendant)?;
+    }
+    Ok(outcome)
 }
 
 fn display_name(invited: &Invited) -> String {
@@ -224,6 +282,50 @@ mod tests {
         }
         world.apply_refused(join(7, NodeRole::Data, "door"));
         assert!(world.cluster.tokens.contains_key(&name("laptop")));
+    }
+
+    fn add_device(world: &TestCluster, called: &str, ancestors: &[&str]) -> Command {
+        let (grant, ancestors) = (grant(world, Role::Viewer, None), ancestors.iter().copied());
+        let device = Box::new(Device {
+            name: "phone".to_owned(),
+            ancestors: ancestors.map(name).collect(),
+            passkeys_until: grant.until,
+            passkey: None,
+        });
+        Command::AddDevice { name: name(called), digest: "d".to_owned(), grant, device }
+    }
+
+    #[test]
+    fn revocation_ends_descendants_and_sign_out_does_not() {
+        for (command, expected) in [
+            (Command::RevokeToken { name: name("link") }, &["other"][..]),
+            (Command::RevokeToken { name: name("key") }, &["link", "other"]),
+            (Command::SignOut { name: name("link") }, &["key", "other", "session"]),
+        ] {
+            let mut world = TestCluster::nodes(1);
+            for (called, ancestors) in [
+                ("link", &[][..]),
+                ("other", &[]),
+                ("key", &["link"]),
+                ("session", &["link", "key"]),
+            ] {
+                world.apply_ok(add_device(&world, called, ancestors));
+            }
+            world.apply_ok(command);
+            assert_eq!(Vec::from_iter(world.cluster.tokens.keys().map(Name::as_str)), expected);
+        }
+    }
+
+    #[test]
+    fn device_is_refused_if_its_parent_is_revoked_or_has_too_many() {
+        let mut world = TestCluster::nodes(1);
+        world.apply_refused(add_device(&world, "key", &["link"]));
+        world.apply_ok(add_device(&world, "link", &[]));
+        for number in 0..DESCENDANTS_MAX {
+            world.apply_ok(add_device(&world, &format!("key-{number}"), &["link"]));
+        }
+        let refusal = world.apply_refused(add_device(&world, "session", &["link", "key-0"]));
+        assert!(refusal.to_string().contains("which is the maximum"), "{refusal}");
     }
 
     #[test]

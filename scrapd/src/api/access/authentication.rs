@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, header};
-use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::cluster::{Cluster, TokenState};
 use scrap_host::os::{clock, users};
 use scrap_schema::access::Role;
 use scrap_schema::api::is_login;
@@ -168,11 +168,19 @@ async fn with_digest(api: &Api, name: &Name, digest: blake3::Hash) -> (Principal
         let why = format!("token {name} expired at {}", found.grant.until);
         return (invalid_token(name, &why), None);
     }
-    let (role, grains) = (Some(found.grant.role), found.grant.grains.clone());
-    let (who, digest) = (format!("token {name}"), found.digest.clone());
-    let account = if is_login(name) { found.by.clone() } else { who.clone() };
-    let source = PrincipalSource::Token(name.clone(), digest);
-    (Principal { role, grains, who, account, source }, None)
+    (client_of_token(name, found), None)
+}
+
+/// Returns the client that has proven to hold a token.
+pub(crate) fn client_of_token(name: &Name, token: &TokenState) -> Principal {
+    let (role, grains) = (Some(token.grant.role), token.grant.grains.clone());
+    let device = token.device.as_ref().map(|it| format!(" ({})", it.name));
+    let who = format!("token {name}{}", device.unwrap_or_default());
+    // Passkeys and their sessions share the limits of the token from which they descend.
+    let first = token.ancestors().first().unwrap_or(name);
+    let account = if is_login(name) { token.by.clone() } else { format!("token {first}") };
+    let source = PrincipalSource::Token(name.clone(), token.digest.clone());
+    Principal { role, grains, who, account, source }
 }
 
 /// Records a wrong secret for an invitation.

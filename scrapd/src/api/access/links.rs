@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use scrap_host::os::clock;
 use scrap_schema::access::Grant;
-use scrap_schema::time::BootTime;
+use scrap_schema::time::{BootTime, Timestamp};
 
 use super::principal::Principal;
 
@@ -20,6 +20,10 @@ pub(crate) struct Links(Mutex<BTreeMap<[u8; 32], Link>>);
 /// A link that signs a browser in.
 pub(crate) struct Link {
     pub(crate) grant: Grant,
+    /// The name that the admin has given to the device.
+    pub(crate) device: Option<String>,
+    /// When the passkeys of the device expire.
+    pub(crate) passkeys_until: Timestamp,
     /// The admin who has created it.
     pub(crate) creator: Principal,
     pub(crate) ends: BootTime,

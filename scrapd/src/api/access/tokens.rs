@@ -5,7 +5,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::state::cluster::{Cluster, Node, TokenState};
 use scrap_host::os::clock;
-use scrap_schema::access::{Grant, Invited, Role};
+use scrap_schema::access::{Device, Grant, Invited, Role};
 use scrap_schema::api::{TokenBody, TokenMade, TokenView};
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
@@ -22,18 +22,46 @@ use crate::logging::chain;
 
 /// Default and maximum validity of a token.
 const YEAR: Span = Span::from_secs(365 * 24 * 3_600);
-const LONGEST: Span = Span::from_secs(10 * 365 * 24 * 3_600);
+pub(crate) const LONGEST: Span = Span::from_secs(10 * 365 * 24 * 3_600);
 /// Default and maximum validity of an invitation.
 const HOUR: Span = Span::from_secs(3_600);
 const DAY: Span = Span::from_secs(24 * 3_600);
 /// Maximum number of nodes in a connection string.
 const SERVERS_MAX: usize = 5;
+/// Maximum number of characters in the name of a device.
+const DEVICE_NAME_MAX: usize = 60;
 
-fn view(cluster: &Cluster, name: &Name, token: &TokenState) -> TokenView {
+pub(crate) fn view(cluster: &Cluster, name: &Name, token: &TokenState) -> TokenView {
     let Grant { role, grains, node, until } = token.grant.clone();
     let (by, created) = (token.by.clone(), token.created);
     let used = token.used.map(|node| cluster.node_name(node));
-    TokenView { name: name.clone(), role, grains, node, by, created, until, used }
+    let parent = token.ancestors().iter().rfind(|it| cluster.tokens.contains_key(*it)).cloned();
+    TokenView {
+        name: name.clone(),
+        role,
+        grains,
+        node,
+        by,
+        created,
+        until,
+        used,
+        device: token.device.as_ref().map(|it| it.name.clone()),
+        last_use: token.last_use,
+        passkey: token.passkey().is_some(),
+        parent,
+    }
+}
+
+/// Checks the name of a device. Events and the audit log contain it.
+pub(crate) fn device_name(text: &str) -> ApiResult<String> {
+    let is_plain = |it: char| it.is_alphanumeric() || " '’,.-_+/&()".contains(it);
+    let text = text.trim();
+    if (1..=DEVICE_NAME_MAX).contains(&text.chars().count()) && text.chars().all(is_plain) {
+        return Ok(text.to_owned());
+    }
+    let detail =
+        format!("the name of a device has 1 to {DEVICE_NAME_MAX} letters, digits and spaces");
+    Err(ApiError::invalid("/device", &detail).hint("write for example: Ana's phone"))
 }
 
 /// Lists all tokens by name, without their secrets.
@@ -93,7 +121,7 @@ pub(crate) async fn create_token(
     name: Name,
     grant: Grant,
 ) -> ApiResult {
-    let (index, created) = add_token(api, request, name, grant).await?;
+    let (index, created) = add_token(api, request, name, grant, None).await?;
     let location = [(header::LOCATION, "/v1/tokens")];
     Ok(no_store((StatusCode::CREATED, location, json_response(index, created))))
 }
@@ -104,12 +132,18 @@ pub(crate) async fn add_token(
     request: &ApiRequest,
     name: Name,
     grant: Grant,
+    device: Option<Device>,
 ) -> ApiResult<(u64, TokenMade)> {
     let no_luck =
         |error| ApiError::internal(format!("this machine provides no random numbers: {error}"));
     let token = Token::generate(grant.role, name.clone()).map_err(no_luck)?;
     let digest = digest_of(&token).to_hex().to_string();
-    let command = Command::CreateToken { name: name.clone(), digest: digest.clone(), grant };
+    let command = match (name.clone(), digest.clone(), device) {
+        (name, digest, None) => Command::CreateToken { name, digest, grant },
+        (name, digest, Some(it)) => {
+            Command::AddDevice { name, digest, grant, device: Box::new(it) }
+        }
+    };
     api.propose(request, command).await?;
     let (index, created) = api.read(|cluster| {
         let created = cluster.tokens.get(&name).filter(|it| it.digest == digest);
@@ -154,7 +188,7 @@ pub(crate) fn connection_string(api: &Api, token: Option<Token>) -> ApiResult<Co
         .map_err(|error| ApiError::internal(error.to_string()))
 }
 
-/// Revokes a token and ends its open streams and sessions.
+/// Revokes a token and the passkeys that descend from it, and ends their open streams and sessions.
 #[utoipa::path(delete, path = "/v1/tokens/{name}", tag = "tokens",
     responses((status = 204, description = "It was removed")))]
 pub(crate) async fn revoke(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {

@@ -1,20 +1,22 @@
-//! `/v1/session`: signs a browser in and out, with a token or a one-time link.
+//! `/v1/session`: signs a browser in and out, with a token, a one-time link or a passkey.
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::Response;
 use ring::rand::{SystemRandom, generate};
+use scrap_decide::state::cluster::Cluster;
 use scrap_decide::state::routes;
 use scrap_host::os::clock;
-use scrap_schema::access::Role;
+use scrap_schema::access::{Device, Grant, Role};
 use scrap_schema::api::{LinkBody, LinkView, SessionBody, SessionUser, SessionView, is_login};
 use scrap_schema::command::Command;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
 use scrap_wire::dashboard::ROOT;
 
-use super::cookie;
+use super::{cookie, passkeys};
 use crate::api::access::links::{LINKS_MAX, Link};
 use crate::api::access::principal::{Principal, PrincipalSource};
 use crate::api::access::{authentication, tokens};
@@ -27,7 +29,7 @@ use crate::api::server::leader_routing;
 const LINK_LIFETIME: Span = Span::from_secs(600);
 /// How long a browser stays signed in by default.
 const MONTH: Span = Span::from_secs(30 * 24 * 3_600);
-/// Prefix of the names of tokens that a link has created.
+/// Prefix of the names of tokens that a link or a passkey has created.
 const LINK_PREFIX: &str = "link-";
 
 /// Returns who the client is.
@@ -35,27 +37,83 @@ const LINK_PREFIX: &str = "link-";
     responses((status = 200, description = "The client, if it is signed in", body = SessionView)))]
 pub(crate) async fn view(api: Api, principal: Principal, head: Head) -> ApiResult {
     head.query(&[])?;
-    let Principal { role, grains, who, .. } = principal;
-    let user =
-        role.filter(|role| *role != Role::Join).map(|role| SessionUser { name: who, role, grains });
-    let session = SessionView { user, provider: api.daemon.login.is_some() };
+    let session = api.read(|cluster| {
+        let at_proxy = routes::dashboard_host(cluster).map(ToString::to_string);
+        let hosts = at_proxy.into_iter().chain(api.daemon.dashboard_name.clone());
+        let passkey_hosts: Vec<_> = hosts.filter(|_| has_devices(cluster)).collect();
+        SessionView {
+            user: user_of(cluster, principal),
+            provider: api.daemon.login.is_some(),
+            passkey_url: passkey_hosts.first().map(|_| url_of_dashboard(&api, cluster)),
+            passkey_hosts,
+        }
+    });
     Ok(tokens::no_store(Json(session)))
+}
+
+fn url_of_dashboard(api: &Api, cluster: &Cluster) -> String {
+    let at_proxy = routes::dashboard_host(cluster).map(ToString::to_string);
+    format!("https://{}{ROOT}", at_proxy.unwrap_or_else(|| api.daemon.browser_address()))
+}
+
+fn has_devices(cluster: &Cluster) -> bool {
+    cluster.all_run(Feature::Passkeys.since())
+}
+
+fn user_of(cluster: &Cluster, principal: Principal) -> Option<SessionUser> {
+    let token = passkeys::registering_token(cluster, &principal);
+    let has_passkey = token.is_some_and(|(name, own)| {
+        let mut passkeys = cluster.tokens.iter().filter(|it| it.1.passkey().is_some());
+        passkeys.any(|(key, token)| token.descends_from(name) || own.descends_from(key))
+    });
+    Some(SessionUser {
+        role: principal.role.filter(|role| *role != Role::Join)?,
+        name: principal.who,
+        grains: principal.grains,
+        device: token.and_then(|it| it.1.device.as_ref()).map(|it| it.name.clone()),
+        may_add_passkey: token.is_some() && has_devices(cluster),
+        has_passkey,
+    })
 }
 
 /// Signs a browser in: the response sets a cookie with a token.
 #[utoipa::path(post, path = "/v1/session", operation_id = "sign_in", tag = "tokens",
     request_body = SessionBody,
     responses((status = 204, description = "The browser is signed in")))]
-pub(crate) async fn sign_in(api: Api, request: ApiRequest) -> ApiResult {
+pub(crate) async fn sign_in(api: Api, mut request: ApiRequest) -> ApiResult {
     request.query(&[])?;
-    match request.json()? {
-        SessionBody { token: Some(token), code: None } => with_token(&api, token.trim()).await,
-        SessionBody { token: None, code: Some(code) } => with_code(&api, request, &code).await,
-        SessionBody { .. } => {
-            Err(ApiError::new(Code::BadRequest, "the body needs either `token` or `code`")
-                .hint("`scrapctl ui --link` prints a link with a code"))
-        }
+    let SessionBody { token, code, passkey, device } = request.json()?;
+    if !api.read(has_devices) {
+        // An older leader rejects the other fields.
+        let body = SessionBody { token: token.clone(), code: code.clone(), ..Default::default() };
+        request.body = serde_json::to_vec(&body).unwrap_or_default().into();
+        request.headers.remove(header::CONTENT_LENGTH);
     }
+    if token.is_none()
+        && (code.is_some() || passkey.is_some())
+        && let Some(response) = forward_to_leader(&api, &request).await?
+    {
+        return Ok(response);
+    }
+    let name = tokens::device_name(device.as_deref().unwrap_or("Browser"))?;
+    let (grant, device) = match (token, code, passkey) {
+        (Some(token), None, None) => return with_token(&api, token.trim()).await,
+        (None, Some(code), None) => open_link(&api, &mut request, &code, name)?,
+        (None, None, Some(response)) => {
+            let (grant, device) =
+                passkeys::authenticate(&api, &mut request, response, name).await?;
+            (Grant { until: grant.until.min(clock::wall() + MONTH), ..grant }, device)
+        }
+        _ => {
+            let detail = "the body needs either `token` or `code` or `passkey`";
+            return Err(ApiError::new(Code::BadRequest, detail)
+                .hint("`scrapctl ui --link` prints a link with a code"));
+        }
+    };
+    let (name, lifetime) = (tokens::unique_name(LINK_PREFIX)?, grant.until.since(clock::wall()));
+    let device = api.read(has_devices).then_some(device);
+    let (_, created) = tokens::add_token(&api, &request, name, grant, device).await?;
+    Ok(cookie::storing(&created.bearer, lifetime))
 }
 
 async fn with_token(api: &Api, token: &str) -> ApiResult {
@@ -69,24 +127,25 @@ async fn with_token(api: &Api, token: &str) -> ApiResult {
     Ok(cookie::storing(token, until.map_or(Span::ZERO, |until| until.since(clock::wall()))))
 }
 
-async fn with_code(api: &Api, mut request: ApiRequest, code: &str) -> ApiResult {
-    if let Some(response) = forward_to_leader(api, &request).await? {
-        return Ok(response);
-    }
+/// Uses up a link, whose creator then is the client of the request. Returns the session for it.
+fn open_link(
+    api: &Api,
+    request: &mut ApiRequest,
+    code: &str,
+    name: String,
+) -> ApiResult<(Grant, Device)> {
     let link = api.links.take(code);
     let is_granted = |link: &Link| {
         api.read(|cluster| authentication::access_expiry(cluster, &link.creator)).is_some()
     };
-    let Some(Link { grant, creator, .. }) = link.filter(is_granted) else {
+    let Some(Link { grant, device, passkeys_until, creator, .. }) = link.filter(is_granted) else {
         let detail = "this link is not valid: it was opened already, is older than 10 minutes, or the leader has changed";
         return Err(ApiError::new(Code::Unauthenticated, detail)
             .hint("create a new one: `scrapctl ui --link`"));
     };
     request.principal = creator;
-    let lifetime = grant.until.since(clock::wall());
-    let name = tokens::unique_name(LINK_PREFIX)?;
-    let (_, created) = tokens::add_token(api, &request, name, grant).await?;
-    Ok(cookie::storing(&created.bearer, lifetime))
+    let name = device.unwrap_or(name);
+    Ok((grant, Device { name, ancestors: Vec::new(), passkeys_until, passkey: None }))
 }
 
 /// Returns the response of the leader, or `None` if this node leads.
@@ -98,7 +157,7 @@ async fn forward_to_leader(api: &Api, request: &ApiRequest) -> ApiResult<Option<
 }
 
 /// Signs a browser out: the response removes the cookie. If a link or a login has created its token, and there is a
-/// leader, the token is revoked.
+/// leader, the token is revoked. Its passkeys stay valid.
 #[utoipa::path(delete, path = "/v1/session", operation_id = "sign_out", tag = "tokens",
     responses((status = 204, description = "The browser is signed out")))]
 pub(crate) async fn sign_out(api: Api, request: ApiRequest) -> ApiResult {
@@ -114,7 +173,11 @@ pub(crate) async fn sign_out(api: Api, request: ApiRequest) -> ApiResult {
 
 async fn revoke(api: &Api, request: &ApiRequest, name: &Name) -> ApiResult<()> {
     if forward_to_leader(api, request).await?.is_none() {
-        api.propose(request, Command::RevokeToken { name: name.clone() }).await?;
+        let command = match (name.clone(), api.read(has_devices)) {
+            (name, true) => Command::SignOut { name },
+            (name, false) => Command::RevokeToken { name },
+        };
+        api.propose(request, command).await?;
     }
     Ok(())
 }
@@ -125,7 +188,8 @@ async fn revoke(api: &Api, request: &ApiRequest, name: &Name) -> ApiResult<()> {
     responses((status = 201, description = "The link", body = LinkView)))]
 pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
-    let LinkBody { role, grains, expires } = request.json()?;
+    let LinkBody { role, grains, expires, device } = request.json()?;
+    let device = device.as_deref().map(tokens::device_name).transpose()?;
     if role < Role::Viewer {
         return Err(ApiError::invalid(
             "/role",
@@ -138,7 +202,9 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
     let random =
         random.map_err(|_| ApiError::internal("this machine provides no random numbers"))?;
     let code: String = blake3::Hash::from(random.expose()).to_hex().chars().take(32).collect();
-    let link = Link { grant, creator: request.principal, ends: clock::boot_time() + LINK_LIFETIME };
+    let passkeys_until = clock::wall() + expires.unwrap_or(tokens::LONGEST);
+    let (creator, ends) = (request.principal, clock::boot_time() + LINK_LIFETIME);
+    let link = Link { grant, device, passkeys_until, creator, ends };
     if !api.links.add(&code, link) {
         return Err(ApiError::new(
             Code::TooManyRequests,
@@ -146,11 +212,10 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
         )
         .hint("they expire after 10 minutes"));
     }
-    let at_proxy = api.read(|cluster| routes::dashboard_host(cluster).map(ToString::to_string));
-    let has_certificate = at_proxy.is_some() || api.daemon.dashboard_name.is_some();
-    let address = at_proxy.unwrap_or_else(|| api.daemon.browser_address());
-    let (url, valid_until) =
-        (format!("https://{address}{ROOT}#code={code}"), clock::wall() + LINK_LIFETIME);
+    let at_proxy = api.read(|cluster| routes::dashboard_host(cluster).is_some());
+    let has_certificate = at_proxy || api.daemon.dashboard_name.is_some();
+    let url = format!("{}#code={code}", api.read(|cluster| url_of_dashboard(&api, cluster)));
+    let valid_until = clock::wall() + LINK_LIFETIME;
     let view = LinkView { code, url, valid_until, has_certificate };
     Ok(tokens::no_store((StatusCode::CREATED, Json(view))))
 }

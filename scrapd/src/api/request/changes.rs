@@ -39,7 +39,7 @@ fn is_exempt_from_rate_limit(cluster: &Cluster, command: &Command) -> bool {
         let found = cluster.grains.get(grain).filter(|it| it.trashed_until.is_some());
         return found.is_some_and(|it| it.operation.is_none());
     }
-    matches!(command, Command::RevokeToken { .. })
+    matches!(command, Command::RevokeToken { .. } | Command::SignOut { .. })
 }
 
 impl Api {

@@ -19,6 +19,7 @@ use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
 use super::forecast_cache::ForecastCache;
 use crate::api::access::links::Links;
+use crate::api::browser::passkeys::Challenges;
 use crate::api::view::ViewInput;
 
 /// The state of every handler.
@@ -27,6 +28,7 @@ pub(crate) struct Api {
     pub(crate) daemon: Arc<Daemon>,
     pub(crate) forecasts: Arc<ForecastCache>,
     pub(crate) links: Arc<Links>,
+    pub(crate) challenges: Arc<Challenges>,
 }
 
 impl FromRequestParts<Api> for Api {

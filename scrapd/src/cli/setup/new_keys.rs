@@ -88,7 +88,10 @@ pub(super) fn commands(
     if let Some(key) = new.recovery_key(None)?.filter(|_| stored_key.is_some()) {
         commands.push(BackupCommand::SetRecoveryKey { sealed: key.seal(&after)? }.into());
     }
-    commands.extend(cluster.tokens.keys().map(|name| Command::RevokeToken { name: name.clone() }));
+    let has_ancestor = |it: &[Name]| it.iter().any(|name| cluster.tokens.contains_key(name));
+    // The others end with an ancestor.
+    let tokens = cluster.tokens.iter().filter(|(_, token)| !has_ancestor(token.ancestors()));
+    commands.extend(tokens.map(|(name, _)| Command::RevokeToken { name: name.clone() }));
     Ok(commands)
 }
 

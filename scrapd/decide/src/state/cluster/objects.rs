@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::access::Grant;
+use scrap_schema::access::{Device, Grant, Passkey};
 use scrap_schema::api::GitReport;
 use scrap_schema::codes::Finding;
 use scrap_schema::id::{Name, NodeId, TemplateId};
@@ -111,9 +111,33 @@ pub struct TokenState {
     /// How many times the invitation was used with a wrong secret.
     #[serde(default)]
     pub wrong: u32,
+    /// The device, if this is the session of a browser or a passkey.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub device: Option<Box<Device>>,
+    /// When a browser has last used it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_use: Option<Timestamp>,
 }
 
 impl TokenState {
+    /// Returns the tokens from which it descends, oldest first.
+    #[must_use]
+    pub fn ancestors(&self) -> &[Name] {
+        self.device.as_ref().map_or(&[], |it| &it.ancestors)
+    }
+
+    /// Returns whether it ends when another token is revoked.
+    #[must_use]
+    pub fn descends_from(&self, other: &Name) -> bool {
+        self.ancestors().contains(other)
+    }
+
+    /// Returns its credential, if it is a passkey.
+    #[must_use]
+    pub fn passkey(&self) -> Option<&Passkey> {
+        self.device.as_ref()?.passkey.as_ref()
+    }
+
     /// Returns whether the token has expired at this time.
     #[must_use]
     pub fn has_ended(&self, now: Timestamp) -> bool {
