@@ -10,7 +10,8 @@ import { refreshAll, setStale } from './resource';
 
 const POLL_MS = 5000;
 const ANSWER_LIMIT_MS = 6000;
-const EVENT_DELAY_MS = 400;
+/** The page reads again when no event has arrived for this long, so that a short move ends first. */
+const EVENT_DELAY_MS = 500;
 
 /** `stateAt` is the time of the state that the page shows, if it is known. */
 type Connection = { kind: 'live' | 'no-leader' | 'unreachable'; stateAt?: number };
@@ -63,10 +64,9 @@ async function followEvents(signal: AbortSignal): Promise<void> {
   const events = eventsOf(response);
   let timer: number | undefined;
   while (!(await events.next()).done) {
-    timer ??= window.setTimeout(() => {
-      timer = undefined;
-      refreshAll();
-    }, EVENT_DELAY_MS);
+    // If the events never pause, the poll still reads.
+    window.clearTimeout(timer);
+    timer = window.setTimeout(refreshAll, EVENT_DELAY_MS);
   }
 }
 
