@@ -77,6 +77,9 @@ fn least_role(method: &str, path: &str) -> usize {
     let of_a_grain = path.starts_with("/v1/grains/{name}/");
     match method {
         _ if path.ends_with('z') || path == "/v1/authority" || path == "/v1/session" => 0,
+        _ if path == "/v1/session/challenges" => 0,
+        _ if path == "/v1/session/passkeys" => 2,
+        _ if last == "source" => 4,
         _ if path == "/v1/session/links" || last == "release" => ADMIN,
         "POST" if path.starts_with("/v1/login") => 0,
         // Ends the login of the client itself.

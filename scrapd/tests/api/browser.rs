@@ -16,10 +16,10 @@ use tower::ServiceExt as _;
 use super::access::token;
 use super::lab::{Lab, Node, wait_for};
 
-const OWN: (&str, &str) = ("origin", "https://ada:7272");
+pub(crate) const OWN: (&str, &str) = ("origin", "https://ada:7272");
 
 /// Sends a request as a browser on the network. Returns the status, the headers and the body.
-async fn send(
+pub(crate) async fn send(
     node: &Node,
     method: &str,
     path: &str,
@@ -41,14 +41,14 @@ async fn send(
 }
 
 /// Returns the cookie, or the status of the refusal.
-async fn sign_in(node: &Node, body: Value) -> Result<String, u16> {
+pub(crate) async fn sign_in(node: &Node, body: Value) -> Result<String, u16> {
     let (status, headers, _) = send(node, "POST", "/v1/session", &[OWN], body).await;
     let cookie = headers.get("set-cookie").ok_or(status)?.to_str().unwrap();
     assert!(cookie.ends_with("; Path=/; Secure; HttpOnly; SameSite=Strict"), "{cookie}");
     Ok(cookie.split(';').next().unwrap().to_owned())
 }
 
-async fn user(node: &Node, cookie: &str) -> Value {
+pub(crate) async fn user(node: &Node, cookie: &str) -> Value {
     let (_, _, body) = send(node, "GET", "/v1/session", &[("cookie", cookie)], Value::Null).await;
     serde_json::from_slice::<Value>(&body).unwrap()["user"].take()
 }
@@ -68,7 +68,11 @@ async fn cookie_has_the_role_of_its_token_and_works_only_for_the_own_page() {
     let cookie = sign_in(node, json!({"token": token(&lab, "ana", "operator", json!({})).await}))
         .await
         .unwrap();
-    let (cookie, index) = (("cookie", cookie.as_str()), lab.index());
+    let cookie = ("cookie", cookie.as_str());
+    send(node, "GET", "/v1/session", &[cookie], Value::Null).await;
+    let has_last_use = async || lab.get("/v1/tokens").await.json()[0]["lastUse"].is_string();
+    wait_for("the use of the token is recorded", has_last_use).await;
+    let index = lab.index();
     let grain = ("origin", "https://ada:8080");
     for (method, path, headers, status) in [
         ("GET", "/v1/grains", &[cookie][..], 200),

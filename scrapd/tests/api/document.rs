@@ -32,6 +32,8 @@ const CONTRACT: &[(&str, &str)] = &[
     ("POST", "/v1/grains/{name}/services/stop"), ("POST", "/v1/grains/{name}/services/start"),
     ("POST", "/v1/images"), ("POST", "/v1/images/pull"), ("POST", "/v1/images/prune"), ("GET", "/v1/grains/{name}/updates"),
     ("GET", "/v1/session"), ("POST", "/v1/session"), ("DELETE", "/v1/session"), ("POST", "/v1/session/links"),
+    ("POST", "/v1/session/challenges"), ("POST", "/v1/session/passkeys"),
+    ("GET", "/v1/grains/{name}/source"), ("PUT", "/v1/grains/{name}/source"), ("POST", "/v1/grains/{name}/source"),
     ("GET", "/v1/grains/{name}/usage"), ("GET", "/v1/nodes/{name}/usage"),
     ("GET", "/v1/notifiers"), ("GET", "/v1/notifiers/{name}"), ("PUT", "/v1/notifiers/{name}"), ("DELETE", "/v1/notifiers/{name}"),
     ("POST", "/v1/notifiers/{name}/test"),

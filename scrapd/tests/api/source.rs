@@ -1,0 +1,125 @@
+//! Tests the stored compose project of an application, and its edits.
+
+use scrap_host::os::clock;
+use scrap_schema::command::Command;
+use serde_json::{Value, json};
+
+use super::lab::{JSON, Lab};
+
+const PATH: &str = "/v1/grains/site/source";
+const COMPOSE: &str =
+    "# Our site\nservices:\n  web:\n    image: nginx:1\n    environment: [TZ, PASSWORD]\n";
+
+/// Applies prepared manifests. The grain has no node, so it gets a new version at once.
+async fn apply(lab: &Lab, mut manifests: Value) {
+    let app = &mut manifests[0]["spec"]["app"];
+    app["architecture"] = json!("x86_64");
+    app["services"]["web"]["digest"] = json!(format!("sha256:{}", "a".repeat(64)));
+    let applied = lab.post("/v1/apply", &manifests.to_string()).await.ok(200).json();
+    if let Some(operation) = applied["items"][0]["operation"].as_str() {
+        lab.finish(operation.parse().unwrap()).await;
+    }
+}
+
+async fn create(lab: &Lab) {
+    let files = json!({".env": "TZ=UTC\nPASSWORD=hidden-1\n"});
+    let body = json!({"text": COMPOSE, "name": "site", "files": files}).to_string();
+    let mut new = lab.post("/v1/apply/prepare", &body).await.ok(200).json();
+    let path = format!("/v1/secrets/{}", new["secret"]["name"].as_str().unwrap());
+    lab.send("PUT", &path, &[], new["secret"]["value"].as_str().unwrap()).await.ok(200);
+    apply(lab, new["manifests"].take()).await;
+    lab.send("PUT", PATH, &[JSON], &new["source"].to_string()).await.ok(204);
+}
+
+async fn read(lab: &Lab) -> Value {
+    let view = lab.get(PATH).await.ok(200).json();
+    assert!(!view.to_string().contains("hidden"), "{view}");
+    view
+}
+
+/// Stores an edit of the present project, and returns its manifests.
+async fn edit(lab: &Lab, mut edit: Value) -> Value {
+    edit["revision"] = read(lab).await["revision"].take();
+    let mut prepared = lab.post(PATH, &edit.to_string()).await.ok(200).json();
+    assert!(!prepared.to_string().contains("hidden"), "{prepared}");
+    prepared["manifests"].take()
+}
+
+fn zone(value: &str) -> Value {
+    json!({"variables": [{"file": ".env", "name": "TZ", "value": value}]})
+}
+
+async fn app(lab: &Lab) -> Value {
+    lab.get("/v1/grains/site").await.json()["spec"]["app"].take()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edit_changes_one_variable_and_undo_returns_to_the_same_application() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let (first, before) = (read(&lab).await, app(&lab).await);
+    assert_eq!((&first["files"][0]["text"], &first["canUndo"]), (&json!(COMPOSE), &json!(false)));
+
+    let manifests = edit(&lab, zone("Europe/Oslo")).await;
+    assert_eq!(read(&lab).await["variables"], first["variables"], "it is not applied yet");
+    apply(&lab, manifests).await;
+    let second = read(&lab).await;
+    assert_eq!(second["variables"][0]["value"], "Europe/Oslo");
+    assert_eq!((&second["edited"], &second["current"]), (&json!(true), &json!(true)));
+    let diff = format!("/v1/secrets/{}/diff", app(&lab).await["secret"].as_str().unwrap());
+    let values = json!({"variables": {"TZ": "Europe/Oslo", "PASSWORD": "hidden-1"}});
+    assert_eq!(lab.post(&diff, &values.to_string()).await.ok(200).json(), json!([]));
+
+    lab.post(PATH, &json!({"revision": first["revision"]}).to_string()).await.ok(409);
+    apply(&lab, edit(&lab, json!({"undo": true})).await).await;
+    assert_eq!(app(&lab).await, before);
+    assert_eq!(read(&lab).await["variables"], first["variables"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edit_keeps_the_image_of_an_update_unless_it_names_another() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let image = |manifests: &Value| manifests[0]["spec"]["app"]["services"]["web"]["image"].clone();
+    let updated = edit(&lab, json!({})).await.to_string().replace("nginx:1", "nginx:2");
+    apply(&lab, serde_json::from_str(&updated).unwrap()).await;
+    assert_eq!(read(&lab).await["images"], json!({"web": "docker.io/library/nginx:2"}));
+    assert_eq!(image(&edit(&lab, zone("CET")).await), "docker.io/library/nginx:2");
+    let files = json!({"files": {"compose.yaml": COMPOSE.replace("nginx:1", "nginx:3")}});
+    assert_eq!(image(&edit(&lab, files).await), "docker.io/library/nginx:3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_edit_names_its_file_and_stores_nothing() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let (revision, index) = (read(&lab).await["revision"].take(), lab.index());
+    for (text, detail) in [
+        (json!(format!("{COMPOSE}    prots: []")), "prots"),
+        (json!(format!("name: other\n{COMPOSE}")), "name the project other"),
+        (json!(format!("{COMPOSE}    env_file: /etc/hostname")), "does not exist"),
+        (Value::Null, "needs a compose file"),
+    ] {
+        let body = json!({"revision": revision, "files": {"compose.yaml": text}});
+        let error = lab.post(PATH, &body.to_string()).await.json()["errors"][0].take();
+        assert_eq!(error["pointer"], "/files/compose.yaml");
+        assert!(error["detail"].as_str().unwrap().contains(detail), "{error}");
+    }
+    let mut body = zone("CET");
+    body["revision"] = revision;
+    lab.post(&format!("{PATH}?dryRun=true"), &body.to_string()).await.ok(200);
+    assert_eq!(lab.index(), index);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn project_follows_a_new_name_and_is_purged_with_its_grain() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    lab.post("/v1/grains/site/rename", r#"{"name": "blog"}"#).await.ok(200);
+    assert_eq!(lab.get("/v1/grains/blog/source").await.ok(200).json()["current"], true);
+    let id = lab.get("/v1/grains/blog").await.json()["metadata"]["id"].take();
+    let (grain, if_index) = (id.as_str().unwrap().parse().unwrap(), None);
+    lab.propose(Command::TrashGrain { grain, if_index, keep_until: clock::wall() }).await;
+    lab.propose(Command::PurgeGrain { grain, if_index }).await;
+    assert_eq!(lab.get("/v1/secrets").await.json(), json!([]));
+}
