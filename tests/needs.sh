@@ -55,6 +55,6 @@ need setup 'the setup scripts of nextest' true
 need earlier-release 'the programs of an earlier release (see make upgrade)' is_set SCRAP_EARLIER_RELEASE
 
 # These tests only exist on FreeBSD. tests/vm/freebsd runs the first kind, and
-# docs/freebsd-interfaces.md describes the second.
+# scrapd/host/FREEBSD.md describes the second.
 optional vnet 'root and jails with VNET' has_mounts
 optional unused-pf 'SCRAP_TEST_NET=1, and a disabled pf without rules' is_set SCRAP_TEST_NET
