@@ -175,7 +175,7 @@ fn every_row_of_the_crash_tables_has_its_tests() {
         scenarios.filter_map(|path| path.split_once('/').map(|(name, _)| name)).collect();
     let sources = all.iter().filter(|path| path.ends_with(".rs"));
     let sources: String = sources.map(|path| read(path)).collect();
-    let table = read("docs/CRASHES.md");
+    let table = read("tests/simulation/README.md");
     assert!(table.lines().filter(|line| line.starts_with('|')).count() > 40);
     assert_no_violations(missing_tests(&table, &scenarios, &sources));
 }
