@@ -296,10 +296,6 @@ page_services() {
   ctl template import trixie "$("$RECIPES/debian" --suite trixie)"
   ctl launch debian mail
   ctl launch trixie web
-  ctl launch trixie blog
-  ctl exec blog -- mkdir /srv/blog
-  file public/index.html
-  allow tar
 }
 
 page_health() { grains mail; }
