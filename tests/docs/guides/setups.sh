@@ -245,8 +245,6 @@ page_apps() {
   registry
   cp -R docs/examples/notes/. "$work"
   echo COMPOSE_PROJECT_NAME=notes >>"$work/.env"
-  upto 'scrapctl services'
-  ctl exec notes --service web -- touch /srv/notes.txt
   answer 'scrapctl update notes --undo' notes
 }
 
@@ -273,10 +271,6 @@ page_containers() {
 }
 
 page_templates() {
-  cluster --nodes 1 --datasets dir
-  network
-  allow file
-  upto 'scrapctl launch process'
   cluster --nodes 1 --runtime process --datasets dir
 }
 
@@ -292,9 +286,7 @@ page_move_in() {
 
 page_services() {
   cluster --nodes 1 --datasets dir
-  small_debian
   ctl template import trixie "$("$RECIPES/debian" --suite trixie)"
-  ctl launch debian mail
   ctl launch trixie web
 }
 
@@ -314,14 +306,7 @@ page_networking() {
   cluster --nodes 1 --datasets dir
   replace fd00:60::/64 fd99::100/120
   allow iptables nft
-  upto 'scrapctl forward'
   ctl template import debian-13 "$("$RECIPES/debian" --suite trixie)"
-  ctl launch debian-13 web --network grains
-  ctl launch debian-13 db --network grains --expose 5432/tcp
-  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Grain, metadata: {name: app},
-    spec: {template: debian-13, network: {name: grains}, egress: [{to: any}]}}'
-  # The resolver of the lab.
-  replace 9.9.9.9 "$WAN4.8"
   upto 'manifest Network Grain'
   on ada sh -c 'ip link add eth0.20 type veth peer name cameras && ip address add 10.0.20.1/24 dev eth0.20 &&
     ip link set cameras up && ip link set eth0.20 up'
@@ -387,13 +372,6 @@ page_phones() {
 # resolves SERVER NAME ADDRESS: queries a DNS server from the machine `internet`.
 resolves() { on internet busybox nslookup -type=a "$2" "$1" | grep -Fx "Address: $3"; }
 
-page_firewall() {
-  cluster
-  machine=client
-  replace 192.168.1.11 "$LAN4.1"
-  allow curl timeout
-}
-
 # Data and backups
 
 page_volumes() {
@@ -402,8 +380,7 @@ page_volumes() {
   small_debian
   ctl target create disk "$work/backup/scrap" --node ada
   file Pictures/2026/cat.jpg
-  replace 500GiB 1GiB
-  upto 'scrapctl files'
+  upto 'scrapctl backup restore'
   ctl snapshot photos earlier
   ctl backup now photos
   now
@@ -596,7 +573,6 @@ lose_house_a() {
 
 page_power() {
   cluster
-  small_debian
   allow for
   step 'scrapctl status' 1
   upto 'scrapctl node wake'
@@ -618,7 +594,7 @@ page_nodes() {
 
 page_migrate() {
   grains web
-  move web ben
+  move web ada
   copied web
 }
 
@@ -644,14 +620,6 @@ page_uninstall() {
 page_monitoring() {
   grains web
   copied web
-  upto 'scrapctl op attach'
-  move web ben
-  replace ID "$(ctl -o name migrate web --to ada --no-wait)"
-  upto 'scrapctl op cancel'
-  # This move would take minutes.
-  ctl apply -f - <<<'{apiVersion: scrap/v1, kind: Node, metadata: {name: ben}, spec: {streams: {maxRate: 16KiB}}}'
-  ctl exec web -- dd if=/dev/urandom of=/large bs=1M count=10
-  replace ID "$(ctl -o name migrate web --to ben --no-wait)"
 }
 
 page_dashboard() {
@@ -666,8 +634,6 @@ page_dashboard() {
 page_notifications() {
   cluster
   message_server
-  upto 'manifest Notifier'
-  ctl secret set mail-server <<<"smtp://$LAN4.250?tls=none"
 }
 
 page_availability() {
