@@ -17,6 +17,8 @@ use crate::idle::{QUIET_GRAINS, print_costs, start_quiet_grains};
 use crate::{api, moves};
 
 const DASHBOARDS: usize = 10;
+/// A difference of 10 % needs many moves.
+const ROUNDS: usize = 20;
 /// Interval in which the age of the leases is read.
 const SAMPLE_EVERY: Duration = Duration::from_millis(170);
 
@@ -51,7 +53,7 @@ async fn print_load(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<
     run_operation(cluster, "start").await?;
     let mut ages = Samples::default();
     tokio::select! {
-        moved = moves::print_migrations(cluster, book, "moves") => moved?,
+        moved = moves::print_migrations(cluster, book, "moves", ROUNDS) => moved?,
         failed = sample_leases(cluster, &mut ages) => failed?,
     }
     println!("   time since the last renewal of a lease: {ages}");

@@ -45,23 +45,24 @@ pub(crate) async fn migrate() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
         let book = cluster.create_guestbook("ada", 1).await?;
         fill(&book, bytes).await?;
-        print_migrations(&cluster, &book, size_name).await?;
+        print_migrations(&cluster, &book, size_name, 2).await?;
         cluster.end().await?;
     }
     Ok(())
 }
 
-/// Moves a guestbook from node `ada` twice around the cluster, while a client writes.
+/// Moves a guestbook from node `ada` around the cluster this many times, while a client writes.
 pub(crate) async fn print_migrations(
     cluster: &LocalCluster,
     book: &Guestbook,
     name: &str,
+    rounds: usize,
 ) -> anyhow::Result<()> {
     let mut reported_downtime = Samples::default();
     let mut measured_downtime = Samples::default();
     let mut total_time = Samples::default();
     let writer = Writer::start(book);
-    for to in ["bob", "cy", "ada", "bob", "cy", "ada"] {
+    for to in ["bob", "cy", "ada"].repeat(rounds) {
         writer.wait_for_writes(50, SOON).await?;
         let before = writer.report().outages.len();
         let began = Instant::now();
