@@ -70,9 +70,19 @@ async fn compose_project_is_updated_and_fails_over_without_its_registry() -> any
     })
     .await?;
     assert_eq!(request(&lab, "notes", "notes.txt").await?, "first");
+    show_project(&lab, &compose).await?;
     lab.ctl(&["clone", "notes", "twin", "--start"]).await?;
     assert_eq!(request(&lab, "twin", "notes.txt").await?, "first");
     lab.end().await
+}
+
+/// The stored project has survived updates, restores and a failover.
+async fn show_project(lab: &Lab, compose: &str) -> anyhow::Result<()> {
+    let text = lab.ctl(&["compose", "show", "notes", "compose.yaml"]).await?;
+    assert_eq!(text, std::fs::read_to_string(compose)?);
+    let all = lab.try_ctl(&["compose", "show", "notes"]).await?.combined();
+    assert!(all.contains("# GREETING is hidden") && !all.contains("without these files"), "{all}");
+    Ok(())
 }
 
 async fn use_services(lab: &Lab) -> anyhow::Result<()> {

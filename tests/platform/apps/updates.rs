@@ -31,6 +31,8 @@ pub(super) async fn update_and_undo(lab: &Lab, folder: &Path) -> anyhow::Result<
     assert!(!lab.ctl(&["ls"]).await?.contains("rehearsal"));
     lab.ctl(&["update", "notes", "--to", "1.39"]).await?;
     assert_eq!(release(lab).await?, "1.39\n");
+    let project = lab.try_ctl(&["compose", "show", "notes"]).await?.combined();
+    assert!(project.contains("was updated to docker.io/library/busybox:1.39"), "{project}");
     request(lab, "notes", "cgi-bin/save -d newer").await?;
     let newer = request(lab, "notes", "notes.txt").await?;
     lab.ctl(&["update", "notes", "--undo", "--yes"]).await?;

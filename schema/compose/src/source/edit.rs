@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** a changed variable leaves the other lines of its file as they are. No message contains a value.
 
-use scrap_schema::api::{FileRole, ProjectSource, SourceEdit, SourceVariable};
+use scrap_schema::api::{FileRole, ProjectSource, SourceEdit, SourceFile, SourceVariable};
 
 use super::view::text_of;
 use super::write;
@@ -52,7 +52,8 @@ fn set_variable(source: &mut ProjectSource, variable: &SourceVariable) -> Result
         return Ok(());
     }
     let file = source.files.get(&join("", path));
-    if file.is_some_and(|it| it.role == FileRole::Compose) {
+    let has_other_use = |it: &SourceFile| matches!(it.role, FileRole::Compose | FileRole::Secret);
+    if file.is_some_and(|it| has_other_use(it) || text_of(it).is_none()) {
         return refuse("this is no file of variables", "use `.env`, or a file of `env_file`");
     }
     let is_raw = file.is_some_and(|it| it.raw);

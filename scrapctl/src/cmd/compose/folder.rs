@@ -219,3 +219,24 @@ fn decrypt(path: &Path, format: Option<&str>) -> Result<Vec<u8>, String> {
     let reason = String::from_utf8_lossy(&output.stderr);
     Err(format!("cannot decrypt it: {}", reason.lines().next().unwrap_or_default()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_is_secret_if_it_was_read_through_sops() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["a.conf.sops", "b.conf"] {
+            std::fs::write(directory.path().join(name), "text").unwrap();
+        }
+        let folder = Folder::new(directory.path().to_owned(), None);
+        folder.decrypted.borrow_mut().insert("a.conf.sops".to_owned(), Ok(b"plain".to_vec()));
+        let compose = "services: {a: {image: x, volumes: ['./a.conf:/a:ro', './b.conf:/b:ro']}}";
+        std::fs::write(directory.path().join("compose.yaml"), compose).unwrap();
+        let project = scrap_compose::translate(&["compose.yaml".to_owned()], "x", &folder, None);
+        let files = scrap_compose::source::files(&project.ok().unwrap().source);
+        let texts = Vec::from_iter(files.iter().skip(1).map(|it| it.text.as_deref()));
+        assert_eq!(texts, [None, Some("text")]);
+    }
+}
