@@ -43,7 +43,6 @@ scenario('card_has_the_link_and_the_update_of_its_application', async () => {
   assert.equal(await urlIn(app('wiki')), 'http://192.168.1.203:8080/');
   await see('192.168.1.201:993', app('mail'));
   assert.equal(await app('mail').locator('[target=_blank]').count(), 0);
-  await click('Check for updates');
   await see('An update is available', app('photos'));
   assert.equal(checks, 1);
   await checkAccessibility();

@@ -1,7 +1,7 @@
 // Gives a service of an application a newer image.
-import { signal, useSignal } from '@preact/signals';
+import { useSignal } from '@preact/signals';
 import { api, body, named, slowApi } from '../api/client';
-import type { Grain, Schemas } from '../api/types';
+import type { Schemas } from '../api/types';
 import { useRead } from '../live/resource';
 import { SelectField } from '../parts/fields';
 import { Loaded } from '../parts/layout';
@@ -19,28 +19,6 @@ interface Offer {
 
 function offersOf({ service, image, newDigest, newerTags }: Schemas['NewerImagesView']): Offer[] {
   return [...(newDigest ? [{ service, image }] : []), ...newerTags.map((tag) => ({ service, image, tag }))];
-}
-
-/** The results of the last check for updates, by `versionOf`. The cluster does not store them. */
-const checked = signal(new Map<string, Schemas['NewerImagesView'][]>());
-
-function versionOf({ metadata, spec }: Grain): string {
-  return [metadata.name, ...Object.values(spec.app?.services ?? {}).map((it) => it.digest)].join();
-}
-
-/** Asks the registries for newer images, for one application at a time. */
-export async function checkForUpdates(all: Grain[]): Promise<void> {
-  for (const grain of all.filter((it) => it.spec.app)) {
-    const newer = await body(slowApi.GET('/v1/grains/{name}/updates', named(grain.metadata.name)));
-    checked.value = new Map(checked.value).set(versionOf(grain), newer);
-  }
-}
-
-/** Returns the result of the last check, unless the application has got other images since. */
-export function updateState(grain: Grain): 'available' | 'failed' | 'current' | undefined {
-  const newer = checked.value.get(versionOf(grain));
-  if (newer?.some((it) => offersOf(it).length > 0)) return 'available';
-  return newer && (newer.some((it) => it.error) ? 'failed' : 'current');
 }
 
 async function update(name: string, offer: Offer, report: (progress: string) => void): Promise<Outcome> {

@@ -1,6 +1,7 @@
 // An application at a glance: its link, whether it works, whether its data is safe, and its updates.
 import { Start } from '../actions/grain';
-import { Update, updateState } from '../actions/update';
+import { Update } from '../actions/update';
+import { updateState } from '../actions/update-check';
 import type { Grain } from '../api/types';
 import { BackupSummary } from '../backups/status';
 import { isLive } from '../live/connection';
