@@ -9,6 +9,7 @@ import { onSubmit } from '../parts/fields';
 import { type Answer, Answers, Check } from '../parts/layout';
 import { Command, ProblemNote, Sentence } from '../parts/text';
 import { dayAndClock, span, spanAtMost } from '../text/format';
+import { DialogHint } from './hint';
 import { Progress } from './progress';
 
 /** What the dialog shows after the request. Without an outcome, it closes. */
@@ -64,14 +65,14 @@ function effectAnswers({ downtime, loss }: NonNullable<ActionProps['effects']>, 
   ];
 }
 
-function Plan({ plan }: { plan: DryRun }) {
+function Plan({ plan, command }: { plan: DryRun; command: string }) {
   return (
     <>
       {plan.refused && (
         <ul class="checks">
           <Check tone={plan.waits ? 'warn' : 'bad'} title={<Sentence text={plan.refused} />}>
             {plan.waits && 'The operation would wait until this is solved. '}
-            {plan.hint && <Sentence text={plan.hint} />}
+            {plan.hint && <DialogHint text={plan.hint} command={command} />}
           </Check>
         </ul>
       )}
@@ -121,6 +122,7 @@ export function Action(props: ActionProps) {
   };
 
   const shownProblem = problem ?? planProblem;
+  const showHint = (text: string) => <DialogHint text={text} command={command} />;
   const isPlanning = props.plan && isReady && !plan && !planProblem && !isBusy;
   return (
     <form onSubmit={onSubmit(() => isAllowed && !isBusy && !outcome && submit())}>
@@ -129,9 +131,9 @@ export function Action(props: ActionProps) {
         <>
           {children && <fieldset class="fields" disabled={isBusy}>{children}</fieldset>}
           {effects && !isBusy && (plan || !props.plan) && <Answers answers={effectAnswers(effects, plan)} />}
-          {plan && <Plan plan={plan} />}
+          {plan && <Plan plan={plan} command={command} />}
           {isPlanning && <p class="empty loading">Asking the cluster for the plan…</p>}
-          {shownProblem && <ProblemNote problem={shownProblem} />}
+          {shownProblem && <ProblemNote problem={shownProblem} showHint={showHint} />}
         </>
       )}
       <div aria-live="polite">

@@ -14,9 +14,14 @@ import { AddNode, Arm, ConfirmOff, Drain, RemoveNode } from './node';
 /** The permission and the text of a button, and its dialog or the path of its screen. */
 type Remedy = [Permission, string, ComponentChildren];
 
-function remedyFor(command: string): Remedy | undefined {
+function parse(command: string) {
   const [, verb, name = ''] = /^scrapctl ((?:(?:node|target|backup|op|edit|notify|cluster|proxy|network) )?\S+) ?(\S*)/
     .exec(command) ?? [];
+  return { verb, name };
+}
+
+function remedyFor(command: string): Remedy | undefined {
+  const { verb, name } = parse(command);
   const grain = grains.reading.value.data?.find((it) => it.metadata.name === name);
   const stored = grain ?? volumes.reading.value.data?.find((it) => it.metadata.name === name);
   const node = /--node ([a-z0-9-]+)/.exec(command)?.[1];
@@ -64,4 +69,10 @@ export function buttonFor(command: string, kind?: 'small') {
 export function Hint({ text }: { text: string }) {
   // Family members cannot follow advice for operators.
   return !isMember() && <Sentence text={text} replace={(command) => buttonFor(command, 'small')} />;
+}
+
+/** Shows advice in the dialog of `command`. Other options of this command stay text, because no button has them. */
+export function DialogHint({ text, command = '' }: { text: string; command?: string }) {
+  const isOwn = (other: string) => parse(other).verb === parse(command).verb;
+  return <Sentence text={text} replace={(it) => (isOwn(it) ? undefined : buttonFor(it, 'small'))} />;
 }

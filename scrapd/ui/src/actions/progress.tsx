@@ -12,6 +12,7 @@ import { Check } from '../parts/layout';
 import { Command, ProblemNote, Sentence } from '../parts/text';
 import { scrapctl } from '../text/command';
 import { bytesOf, capital, span, spanAtMost } from '../text/format';
+import { DialogHint } from './hint';
 
 const POLL_MS = 500;
 
@@ -30,7 +31,7 @@ function Result({ operation: { state, summary } }: { operation: Operation }) {
     <Check tone={OPERATION_TONES[state]} title={<>{capital(state)}{message && <>. <Sentence text={message} /></>}</>}>
       {downtimeMs != null && `Down for ${span(downtimeMs)}. `}
       {loss && !loss.keepsAcknowledged && `Up to ${spanAtMost(loss.windowMs)} of writes are lost. `}
-      {hint && <Sentence text={hint} />}
+      {hint && <DialogHint text={hint} />}
     </Check>
   );
 }
@@ -48,7 +49,7 @@ function Running({ operation: { progress, waiting, needs } }: { operation: Opera
       )}
       {obstacle && (
         <Check tone="warn" title={<Sentence text={obstacle} />}>
-          {waiting?.hint && <Sentence text={waiting.hint} />}
+          {waiting?.hint && <DialogHint text={waiting.hint} />}
         </Check>
       )}
     </>

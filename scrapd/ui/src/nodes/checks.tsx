@@ -1,5 +1,6 @@
 // The checks that a node makes of its machine. They start programs there, so only the button requests them.
 import { useState } from 'preact/hooks';
+import { Hint } from '../actions/hint';
 import { body, named, problemOf, type ShownProblem, slowApi } from '../api/client';
 import type { Schemas } from '../api/types';
 import type { Reading } from '../live/resource';
@@ -26,7 +27,7 @@ function Results({ checks }: { checks: Schemas['CheckView'][] }) {
     <ul class="checks">
       {FINDINGS.flatMap(([result, tone]) => checks.filter((it) => it.result === result).map((it) => (
         <Check key={it.message} tone={tone} title={<Sentence text={`\`${it.topic}\`: ${it.message}`} />}>
-          {it.hint && <Sentence text={`Remedy: ${it.hint}`} />}
+          {it.hint && <Hint text={`Remedy: ${it.hint}`} />}
         </Check>
       )))}
       {passed.length > 0 && <Check tone="ok" title={`Passed: ${passed.join(', ')}`} />}

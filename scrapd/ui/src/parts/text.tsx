@@ -87,11 +87,16 @@ export function Secret({ text, label }: { text: string; label: string }) {
   return <div class="secret"><code>{text}</code><CopyButton text={text} label={`Copy the ${label}`} /></div>;
 }
 
-export function ProblemNote({ problem }: { problem: ShownProblem }) {
+interface ProblemProps {
+  problem: ShownProblem;
+  /** Shows the hint, if it is to be more than a sentence. */
+  showHint?: (text: string) => ComponentChildren;
+}
+
+export function ProblemNote({ problem, showHint = (text) => <Sentence text={text} /> }: ProblemProps) {
   const details = [
     ...(problem.errors ?? []).filter((it) => it.detail !== problem.detail).map((it) => it.detail),
     ...(problem.candidates ?? []).map((it) => `${it.node}: ${it.reasons.join('; ')}`),
-    ...(problem.hint ? [problem.hint] : []),
   ];
   return (
     <div class="note bad" role="alert">
@@ -99,6 +104,7 @@ export function ProblemNote({ problem }: { problem: ShownProblem }) {
       <div>
         <b><Sentence text={problem.detail} /></b>
         {details.map((text) => <p key={text}><Sentence text={text} /></p>)}
+        {problem.hint && <p>{showHint(problem.hint)}</p>}
       </div>
     </div>
   );
