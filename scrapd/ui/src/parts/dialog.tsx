@@ -22,6 +22,8 @@ export function DialogHost() {
   useLayoutEffect(() => {
     if (current) element.current?.showModal();
     else element.current?.close();
+    // The browser scrolls to the first button, which is at the end of a long review.
+    element.current?.scrollTo(0, 0);
   }, [current]);
   // The event arrives late, possibly after the next dialog was opened.
   const onClose = () => !element.current?.open && closeDialog();
