@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import type { Node, Schemas } from '../src/api/types';
-import { answer, page } from './browser';
+import { answer, click, dialog, page } from './browser';
 import { folder, read, shell } from './cluster';
 
 export const digestOf = (digit: string) => `sha256:${digit.repeat(64)}`;
@@ -40,4 +40,12 @@ export async function shellWithContainers(command: string, digest: string): Prom
   });
   await once(server.listen(`${folder}/containers.sock`), 'listening');
   return shell(command, { SCRAP_SERVER: `unix:${folder}/containers.sock` }).finally(() => server.close());
+}
+
+/** Applies the changes of a review, and closes it without waiting for a start. */
+export async function applyReviewed(button = 'Apply now'): Promise<void> {
+  await click(button, dialog());
+  await dialog().locator('fieldset').waitFor({ state: 'detached' });
+  await click('Close', dialog());
+  await dialog().waitFor({ state: 'detached' });
 }

@@ -8,6 +8,7 @@ import './applications';
 import './catalogue';
 import './routes';
 import './proxy';
+import './source';
 import './updates';
 import './settings';
 import './access';

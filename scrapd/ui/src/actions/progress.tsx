@@ -2,7 +2,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { api, body, problemOf, type ShownProblem } from '../api/client';
 import { may } from '../api/roles';
-import { repeat } from '../api/streams';
+import { pause, repeat } from '../api/streams';
 import type { Operation, Schemas } from '../api/types';
 import { LatestOutput } from '../grains/log';
 import { refreshAll } from '../live/resource';
@@ -15,6 +15,8 @@ import { bytesOf, capital, span, spanAtMost } from '../text/format';
 import { DialogHint } from './hint';
 
 const POLL_MS = 500;
+/** The kinds of operations whose failure the grain's log can explain. */
+const STARTING = ['create', 'start', 'restart', 'update'];
 
 export const OPERATION_TONES: Record<Operation['state'], Tone> = {
   running: 'plan', succeeded: 'ok', failed: 'bad', cancelled: 'dim',
@@ -83,7 +85,7 @@ export function Progress({ id }: { id: string }) {
     void api.DELETE('/v1/operations/{id}', { params }).catch((error: unknown) => setCancelProblem(problemOf(error)));
   const phaseTone = (isLast: boolean) => (isLast && operation ? OPERATION_TONES[operation.state] : 'ok');
   const shownProblem = cancelProblem ?? problem;
-  const hasFailedToStart = operation?.state === 'failed' && ['create', 'start', 'restart'].includes(operation.kind);
+  const hasFailedToStart = operation?.state === 'failed' && STARTING.includes(operation.kind);
   const failedGrain = hasFailedToStart && /^grains\/(.+)/.exec(operation.target)?.[1];
   return (
     <>
@@ -107,6 +109,25 @@ export function Progress({ id }: { id: string }) {
       )}
     </>
   );
+}
+
+/** Waits until the operations of applied manifests have ended, and returns whether all of them have succeeded. */
+export async function hasSucceeded({ items }: Schemas['ApplyView']): Promise<boolean> {
+  for (const id of items.flatMap((it) => it.operation ?? [])) {
+    const read = () => body(api.GET('/v1/operations/{id}', { params: { path: { id } } }))
+      .then((it) => it.state, (error: unknown) => (isTemporary(problemOf(error)) ? 'running' : 'failed'));
+    let state = await read();
+    while (state === 'running') {
+      await pause(4 * POLL_MS);
+      if (!document.hidden) state = await read();
+    }
+    if (state !== 'succeeded') return false;
+  }
+  return true;
+}
+
+function isTemporary({ status }: ShownProblem): boolean {
+  return status === 0 || status >= 500;
 }
 
 export function OperationDialog({ id, title }: { id: string; title: string }) {

@@ -47,6 +47,7 @@ const REQUIREMENTS = {
   undelete: ['POST /v1/grains/{name}/undelete', 'operator', false],
   clone: ['POST /v1/grains/{name}/clone', 'operator', false],
   apply: ['POST /v1/apply', 'operator', false],
+  editSource: ['POST /v1/grains/{name}/source', 'operator', false],
   pull: ['POST /v1/images/pull', 'operator', false],
   backUp: ['POST /v1/backups', 'operator', false],
   restoreBackup: ['POST /v1/backups/{id}/restore', 'operator', false],

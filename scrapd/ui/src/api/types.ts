@@ -20,6 +20,8 @@ export type Orphan = Schemas['OrphanView'];
 export type Problem = Schemas['Problem'];
 export type Role = Schemas['Role'];
 export type Route = Schemas['RouteView'];
+export type Source = Schemas['SourceView'];
+export type SourceEdit = Schemas['SourceEdit'];
 export type Target = Schemas['TargetView'];
 export type Volume = Schemas['VolumeView'];
 /** A grain or a volume. */

@@ -1,7 +1,8 @@
 // Shows what manifests would change, and applies them.
+import type { ComponentChildren } from 'preact';
 import { Action, done, type Outcome } from '../actions/action';
 import { pinImages, withArchitecture } from '../actions/images';
-import { api, ApiError, body, putSecret, send, withQuery } from '../api/client';
+import { api, ApiError, body, named, problemOf, putSecret, send, withQuery } from '../api/client';
 import type { GrainManifest, Schemas } from '../api/types';
 import { openDialog } from '../parts/dialog';
 import { Check } from '../parts/layout';
@@ -46,10 +47,17 @@ function Changes({ changes }: { changes: Schemas['FieldChange'][] }) {
   ));
 }
 
-function Preview({ preview: { items, notes }, images }: { preview: ApplyView; images: string[] }) {
+interface PreviewProps {
+  preview: ApplyView;
+  images: string[];
+  children: ComponentChildren;
+}
+
+function Preview({ preview: { items, notes }, images, children }: PreviewProps) {
   const wordOf = (kind: string) => kind.replace('BackupTarget', 'target').toLowerCase();
   return (
     <ul class="checks">
+      {children}
       {images.map((it) => <Check key={it} tone="plan" title={<>Pull <bdi>{it}</bdi></>} />)}
       {items.map(({ kind, name, action, changes, restart }) => (
         <Check key={kind + name} tone={action === 'unchanged' ? 'dim' : 'plan'}
@@ -72,37 +80,78 @@ async function lackOfRoom(grain: GrainManifest): Promise<string[]> {
   return [`no node can run it with ${amount(memory)} of memory and ${amount(disk)} of disk (${reasons})`];
 }
 
-/** Asks the cluster what a text would change, and opens the dialog that applies it. Throws if the text has errors. */
-export async function review(source: Schemas['PrepareBody'], command: string, onApplied: (grain?: string) => void) {
-  const { manifests, secret, notices } = await body(api.POST('/v1/apply/prepare', { body: source }));
-  const other = source.name && (manifests as GrainManifest[]).find((it) => it.metadata.name !== source.name);
-  if (other) {
-    const detail = `the files name the project ${other.metadata.name}, and the form names it ${source.name ?? ''}`;
-    const hint = 'use this name, or remove `COMPOSE_PROJECT_NAME` from `.env` and `name` from the compose files';
-    throw new ApiError({ status: 0, detail, hint });
-  }
+export interface Review {
+  title?: string;
+  button?: string;
+  command: string;
+  /** The text of the manifests, if the user has written it. */
+  text?: string;
+  /** Items of the list of changes, before those of the manifests. */
+  changes?: ComponentChildren;
+  /** Whether `before` or `after` change something, so that the button is needed for unchanged manifests, too. */
+  hasOwnChanges?: boolean;
+  /** Runs after the pulls, so that a failed pull changes nothing. */
+  before?: () => Promise<unknown>;
+  after?: (applied: ApplyView) => unknown;
+}
+
+/** Asks the cluster what manifests would change, and opens the dialog that applies them. */
+export async function reviewPrepared({ manifests, notices }: Schemas['PreparedView'], review: Review): Promise<void> {
+  const { title = 'Review the changes', button = 'Apply now', command, changes, hasOwnChanges = false } = review;
   const services = manifests.flatMap((it) => Object.values(appOf(it)?.services ?? {}));
+  const text = services.length > 0 ? undefined : review.text;
   const planned = await withApps(manifests, withArchitecture);
-  const preview = await apply(services.length > 0 ? planned : source.text, { dryRun: true });
+  const preview = await apply(text ?? planned, { dryRun: true });
   const isNew = (it: GrainManifest) =>
     preview.items.some((item) => item.action === 'created' && item.name === it.metadata.name && appOf(it));
   const lacks = await Promise.all((planned as GrainManifest[]).filter(isNew).map(lackOfRoom));
   const run = async (report: (progress: string) => void) => {
-    const pinned = services.length > 0 ? await withApps(manifests, (app) => pinImages(app, report)) : source.text;
-    if (secret) await putSecret(secret.name, secret.value);
+    const pinned = text ?? (await withApps(manifests, (app) => pinImages(app, report)));
+    await review.before?.();
     const applied = await apply(pinned, { checkIndex: preview.index });
-    onApplied(applied.items.find((it) => it.kind === 'Grain')?.name);
+    await review.after?.(applied);
     return outcomeOf(applied);
   };
   const restarts = preview.items.some((it) => it.restart?.length);
   const images = [...new Set(services.filter((it) => !it.digest).map((it) => it.image))];
   const notes = [...lacks.flat(), ...notices, ...(preview.notes ?? [])];
   openDialog(
-    <Action title="Review the changes" button="Apply now" isReady={preview.changed} command={command} run={run}
+    <Action title={title} button={button} isReady={preview.changed || hasOwnChanges} command={command} run={run}
       effects={restarts
         ? { downtime: ['A stop and a start', 'The change needs a restart'], loss: ['None', 'The files stay'] }
         : undefined}>
-      <Preview preview={{ ...preview, notes }} images={images} />
+      <Preview preview={{ ...preview, notes }} images={images}>{changes}</Preview>
     </Action>,
   );
+}
+
+/** Opens the dialog that applies manifests or a compose project. Throws if the text has errors. */
+export async function review(files: Schemas['PrepareBody'], command: string, onApplied: (grain?: string) => void) {
+  const prepared = await body(api.POST('/v1/apply/prepare', { body: files }));
+  const { manifests, secret, source } = prepared;
+  const other = files.name && (manifests as GrainManifest[]).find((it) => it.metadata.name !== files.name);
+  if (other) {
+    const detail = `the files name the project ${other.metadata.name}, and the form names it ${files.name ?? ''}`;
+    const hint = 'use this name, or remove `COMPOSE_PROJECT_NAME` from `.env` and `name` from the compose files';
+    throw new ApiError({ status: 0, detail, hint });
+  }
+  await reviewPrepared(prepared, {
+    command,
+    text: files.text,
+    changes: source && <Check tone="plan" title="Store the files, so that you can edit them later" />,
+    hasOwnChanges: Boolean(source),
+    before: async () => secret && putSecret(secret.name, secret.value),
+    after: async ({ items }) => {
+      const grain = items.find((it) => it.kind === 'Grain')?.name;
+      if (grain && source) await storeSource(grain, source);
+      onApplied(grain);
+    },
+  });
+}
+
+async function storeSource(name: string, source: Schemas['ProjectSource']): Promise<void> {
+  await api.PUT('/v1/grains/{name}/source', { ...named(name), body: source }).catch((error: unknown) => {
+    const detail = `the application is applied, but its files are not stored: ${problemOf(error).detail}`;
+    throw new ApiError({ status: 0, detail, hint: 'close this dialog, and apply the files again' });
+  });
 }

@@ -1,5 +1,5 @@
 // The form for a compose file, with its `.env` and the other files that it reads.
-import { signal, useSignal } from '@preact/signals';
+import { signal } from '@preact/signals';
 import { useLocation } from 'preact-iso';
 import { useState } from 'preact/hooks';
 import { problemOf, type ShownProblem } from '../api/client';
@@ -12,7 +12,7 @@ import { scrapctl } from '../text/command';
 import { yaml } from '../text/manifest';
 import { review } from './apply';
 import { CatalogueSearch, ChosenEntry, type Project } from './catalogue';
-import { SourceText } from './editor';
+import { FurtherFile, problemIn, SourceText } from './editor';
 import { SIZE } from './settings';
 
 const [MAIN, OVERRIDE] = ['compose.yaml', 'compose.override.yaml'];
@@ -60,15 +60,6 @@ function Settings() {
   );
 }
 
-/** Returns the part of a problem that concerns one file. The compose file gets what concerns no other. */
-function problemIn(path: string, paths: string[], problem?: ShownProblem): ShownProblem | undefined {
-  const pointerOf = (it: string) => `/files/${it.replaceAll('~', '~0').replaceAll('/', '~1')}`;
-  const fileOf = (pointer: string) => paths.find((it) => pointerOf(it) === pointer) ?? MAIN;
-  if (!problem?.errors?.length) return path === MAIN ? problem : undefined;
-  const errors = problem.errors.filter((it) => fileOf(it.pointer) === path);
-  return errors.length > 0 ? { ...problem, errors } : undefined;
-}
-
 export function ComposeForm() {
   return (
     <div class="stack">
@@ -82,14 +73,11 @@ export function ComposeForm() {
 
 function FilesForm() {
   const { route } = useLocation();
-  const [newPath, texts] = [useSignal(''), draft.value];
+  const texts = draft.value;
   const [problem, setProblem] = useState<ShownProblem>();
   const setText = (path: string, text: string) => (draft.value = new Map(texts).set(path, text));
-  const addFile = () => {
-    const path = newPath.value.trim().replace(/^(\.\/)+/, '');
-    if (path && !texts.has(path)) setText(path, '');
-    newPath.value = '';
-  };
+  const others = [...texts.keys()].filter((it) => it !== MAIN);
+  const problemOfFile = (path: string) => problemIn(path === MAIN ? undefined : path, others, problem);
   const submit = () => {
     // An empty `.env` would clear the variables of an existing grain.
     const files = Object.fromEntries([...texts].filter(([path, text]) => path !== MAIN && (text || path !== '.env')));
@@ -107,7 +95,7 @@ function FilesForm() {
       {[...texts].map(([path, text]) => (
         <Card key={path} title={path} aside={path === MAIN ? 'Paste it as it is' : 'Viewers cannot read it'}>
           <SourceText label={`Content of ${path}`} text={text} minRows={path === MAIN ? undefined : 4}
-            problem={problemIn(path, [...texts.keys()], problem)} onInput={(typed) => setText(path, typed)} />
+            problem={problemOfFile(path)} onInput={(typed) => setText(path, typed)} />
         </Card>
       ))}
       {!texts.has(OVERRIDE) && Object.entries(overrideFile()).map(([path, text]) => (
@@ -116,13 +104,8 @@ function FilesForm() {
         </Card>
       ))}
       <div class="card">
-        <div class="fields">
-          <TextField label="Further file" value={newPath} help="A path that the compose file reads, such as app.env" />
-        </div>
-        <footer>
-          <button type="button" class="btn" disabled={!newPath.value.trim()} onClick={addFile}>Add the file</button>
-          <button class="btn main" disabled={!isLive.value}>Review…</button>
-        </footer>
+        <FurtherFile onAdd={(path) => !texts.has(path) && setText(path, '')} />
+        <footer><button class="btn main" disabled={!isLive.value}>Review…</button></footer>
       </div>
     </form>
   );

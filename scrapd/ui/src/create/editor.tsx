@@ -1,9 +1,10 @@
 // Shows a manifest as text. An edited one is checked by the cluster, which reports errors with their lines.
+import { useSignal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import { useRef, useState } from 'preact/hooks';
 import { problemOf, type ShownProblem } from '../api/client';
 import { isLive } from '../live/connection';
-import { onSubmit } from '../parts/fields';
+import { onSubmit, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { CopyButton, ProblemNote, Sentence } from '../parts/text';
 import { applyCommand } from '../text/command';
@@ -52,6 +53,29 @@ export function SourceText({ label, text, onInput, problem, minRows = 12 }: Sour
         </div>
       )}
     </>
+  );
+}
+
+/** Returns the part of a problem that concerns one of `paths`, or without `path` the part that concerns none. */
+export function problemIn(path: string | undefined, paths: string[], problem?: ShownProblem): ShownProblem | undefined {
+  const pointerOf = (it: string) => `/files/${it.replaceAll('~', '~0').replaceAll('/', '~1')}`;
+  if (!problem?.errors?.length) return path === undefined ? problem : undefined;
+  const errors = problem.errors.filter(({ pointer }) => paths.find((it) => pointerOf(it) === pointer) === path);
+  return errors.length > 0 ? { ...problem, errors } : undefined;
+}
+
+export function FurtherFile({ onAdd }: { onAdd: (path: string) => void }) {
+  const typed = useSignal('');
+  const path = typed.value.trim().replace(/^(\.\/)+/, '');
+  const add = () => {
+    onAdd(path);
+    typed.value = '';
+  };
+  return (
+    <div class="fields lookup">
+      <TextField label="Further file" value={typed} placeholder="Such as app.env" />
+      <button type="button" class="btn" disabled={!path} onClick={add}>Add the file</button>
+    </div>
   );
 }
 

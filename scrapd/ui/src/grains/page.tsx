@@ -16,6 +16,7 @@ import { ActionButton, openDialog } from '../parts/dialog';
 import { Badge, Mark } from '../parts/icon';
 import { Head, Loaded, Tabs } from '../parts/layout';
 import { LabelList, Name, Names, Sentence } from '../parts/text';
+import { SourceTab } from '../source/tab';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
 import { troubleOf } from './card';
@@ -130,6 +131,7 @@ function Notes({ grain }: { grain: Grain }) {
 
 function Content({ grain }: { grain: Grain }) {
   const [{ name, id }, [tone, word], hasProgram] = [grain.metadata, shownState(grain), !isVolume(grain)];
+  const { app, proxy } = grain.spec;
   const volume = useResource(volumes).data?.find((it) => it.metadata.id === id);
   const source = hasProgram ? grain : volume;
   const summary = () => (isMember() ? <MemberSummary grain={grain} /> : <Summary grain={grain} />);
@@ -154,6 +156,10 @@ function Content({ grain }: { grain: Grain }) {
         {
           id: 'snapshots', title: <>Snapshots<span class="wide"> and backups</span></>, isShown: may('readSnapshots'),
           content: () => <SnapshotsAndBackups grain={grain} />,
+        },
+        {
+          id: 'compose', title: 'Compose', isShown: Boolean(app) && !proxy && may('editSource'),
+          content: () => <SourceTab grain={grain} />,
         },
         { id: 'manifest', title: 'Manifest', isShown: !isMember(), content: manifest },
         {

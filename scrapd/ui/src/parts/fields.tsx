@@ -5,7 +5,7 @@ import { useId } from 'preact/hooks';
 
 interface FieldProps<T> {
   label: string;
-  value: Signal<T>;
+  value: Pick<Signal<T>, 'value'>;
   help?: string;
 }
 
@@ -16,6 +16,8 @@ interface TextProps extends FieldProps<string> {
   /** Number of lines of a field with several lines. */
   rows?: number;
   type?: 'password';
+  /** Browsers ignore `off` for a password, and fill in a stored one unless it is `new-password`. */
+  autocomplete?: 'new-password';
 }
 
 type Link = { id: string; 'aria-describedby'?: string };
@@ -35,11 +37,11 @@ function Field(
 
 export function TextField({ label, help, value, rows, type, pattern, ...rest }: TextProps) {
   const shared = {
-    ...rest,
     value: value.value,
     spellcheck: false,
     autocomplete: 'off',
     autocapitalize: 'off' as const,
+    ...rest,
     onInput: (event: { currentTarget: { value: string } }) => (value.value = event.currentTarget.value),
   };
   // Browsers add the title to their message about a pattern.
