@@ -9,6 +9,7 @@ import './catalogue';
 import './routes';
 import './proxy';
 import './source';
+import './names';
 import './updates';
 import './settings';
 import './access';

@@ -4,6 +4,7 @@ import { CheckField, TextField } from '../parts/fields';
 import type { Settings } from './settings';
 
 export const HOST = '([a-zA-Z0-9\\-]+\\.)+[a-zA-Z0-9\\-]+';
+export const PUBLIC_LABEL = 'Public: the name also answers to the internet';
 const DEFAULT_PORT = 80;
 
 /** Returns the ingress rules and the options for the name. `ports` are the published TCP ports. */
@@ -24,7 +25,7 @@ export function HostFields({ settings, ports = [] }: { settings: Settings; ports
     <>
       <TextField label="Host name" value={settings.host} pattern={` *${HOST}(:[0-9]{1,5})${needsPort ? '' : '?'} *`}
         help={`Optional, for HTTPS through the proxy. ${help}`} />
-      <CheckField label="Public: the name also answers to the internet" value={settings.isPublic} />
+      <CheckField label={PUBLIC_LABEL} value={settings.isPublic} />
     </>
   );
 }

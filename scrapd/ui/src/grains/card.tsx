@@ -5,9 +5,11 @@ import { updateState } from '../actions/update-check';
 import type { Grain } from '../api/types';
 import { BackupSummary } from '../backups/status';
 import { isLive } from '../live/connection';
+import { grains } from '../live/lists';
 import { ActionButton } from '../parts/dialog';
 import { Badge, State } from '../parts/icon';
 import { Name, Sentence } from '../parts/text';
+import { NameButton } from '../proxy/name-form';
 import { ago, count, span } from '../text/format';
 import { Addresses, OpenButton } from './links';
 import { shownState } from './status';
@@ -64,6 +66,7 @@ export function ApplicationCard({ grain }: { grain: Grain }) {
         {updateState(grain) === 'available' && (
           <ActionButton needs="pull" about={name} dialog={<Update name={name} />}>Update…</ActionButton>
         )}
+        {grains.reading.value.data?.some((it) => it.spec.proxy) && <NameButton grain={grain} />}
         <a class="btn" href={`/ui/grains/${name}`}>Details<span class="sr"> of {name}</span></a>
       </div>
     </li>

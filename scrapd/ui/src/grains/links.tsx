@@ -8,6 +8,10 @@ const OTHER_PORTS = [
 ];
 const TLS_PORTS = [443, 8443, 9443];
 
+export function isWebPort(port: number): boolean {
+  return !OTHER_PORTS.includes(port);
+}
+
 interface Link {
   text: string;
   url?: string | null;
@@ -22,7 +26,7 @@ function linksOf({ spec, status: { routes = [], address, address6 } }: Grain): L
   const ports = (spec.ingress ?? []).flatMap(({ port, protocol, from, host: name }): Link[] => {
     if (!host || !port || protocol === 'udp' || (name && !from)) return [];
     const [text, scheme] = [`${host}:${port}`, TLS_PORTS.includes(port) ? 'https' : 'http'];
-    return [{ text, url: OTHER_PORTS.includes(port) ? undefined : `${scheme}://${text}/` }];
+    return [{ text, url: isWebPort(port) ? `${scheme}://${text}/` : undefined }];
   });
   return [...named(true), ...ports, ...named(false)].sort((a, b) => Number(!a.url) - Number(!b.url));
 }

@@ -16,6 +16,7 @@ import { ActionButton, openDialog } from '../parts/dialog';
 import { Badge, Mark } from '../parts/icon';
 import { Head, Loaded, Tabs } from '../parts/layout';
 import { LabelList, Name, Names, Sentence } from '../parts/text';
+import { NameButton } from '../proxy/name-form';
 import { SourceTab } from '../source/tab';
 import { age, ago } from '../text/format';
 import { manifestOf } from '../text/manifest';
@@ -37,6 +38,7 @@ function Actions({ grain }: { grain: Grain }) {
   return (
     <>
       <OpenButton grain={grain} />
+      <NameButton grain={grain} />
       {isOffline(grain) && (
         <ActionButton needs="failOver" dialog={<FailOver grain={grain} />}>Fail over…</ActionButton>
       )}

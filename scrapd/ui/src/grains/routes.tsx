@@ -1,4 +1,5 @@
 // The host names of grains: their links, their certificates, and the last answers through the proxy.
+import type { ComponentChildren } from 'preact';
 import { may } from '../api/roles';
 import type { Route, Schemas } from '../api/types';
 import { isLive } from '../live/connection';
@@ -54,8 +55,8 @@ function List({ routes, isCurrent }: { routes: Route[]; isCurrent: boolean }) {
   return <ul class="checks routes">{routes.map(show)}</ul>;
 }
 
-/** Lists names. Without any, it explains how a service gets one. */
-export function Routes({ from }: { from: Reading<Route[]> }) {
+/** Lists names. Without any, it explains how a service gets one. The children are further buttons. */
+export function Routes({ from, children }: { from: Reading<Route[]>; children?: ComponentChildren }) {
   const all = grains.reading.value.data;
   const proxy = all?.find((it) => it.spec.proxy);
   // The list of a limited token can lack the proxy.
@@ -63,7 +64,7 @@ export function Routes({ from }: { from: Reading<Route[]> }) {
   const isCurrent = isLive.value && !from.problem;
   const show = (routes: Route[]) => {
     if (routes.length === 0) {
-      const where = 'in the form for a new one, or in `ingress` of its manifest';
+      const where = 'with the button on its card';
       const text = `an application gets a host name with HTTPS ${lacksProxy ? 'from the proxy' : where}.`;
       return <Empty><Sentence text={text} /></Empty>;
     }
@@ -84,5 +85,6 @@ export function Routes({ from }: { from: Reading<Route[]> }) {
   const setUp = lacksProxy
     ? <ActionButton needs="manageProxy" dialog={<ProxyForm />}>Set up the proxy…</ActionButton>
     : proxy && <a href={`/ui/grains/${proxy.metadata.name}`}>Show the proxy</a>;
-  return <Card title="Names" aside={isCurrent ? setUp : 'Last known state'}><Loaded from={from}>{show}</Loaded></Card>;
+  const aside = isCurrent ? <>{setUp}{children}</> : 'Last known state';
+  return <Card title="Names" aside={aside}><Loaded from={from}>{show}</Loaded></Card>;
 }

@@ -14,6 +14,7 @@ import { Icon, type IconName, SEVERITY_TONES, State, type Tone } from '../parts/
 import { Answers, Card, Check, Facts, Loaded } from '../parts/layout';
 import { Table } from '../parts/table';
 import { Sentence } from '../parts/text';
+import { NameButton } from '../proxy/name-form';
 import { ProxySteps } from '../proxy/steps';
 import { scrapctl } from '../text/command';
 import { age, bytesOf, size, span } from '../text/format';
@@ -182,7 +183,7 @@ export function Summary({ grain }: { grain: Grain }) {
   return (
     <>
       <Answers answers={grainAnswers(grain, useResource(forecast))} />
-      {status.routes?.[0] && <Routes from={{ data: status.routes }} />}
+      {status.routes?.[0] && <Routes from={{ data: status.routes }}><NameButton grain={grain} isNamed /></Routes>}
       <ProxySteps grain={grain} />
       <Tunnel grain={grain} />
       <Orphans rows={status.orphans ?? []} />
