@@ -11,7 +11,8 @@ use crate::time::Timestamp;
 /// because a recovered grain has a new id.
 #[must_use]
 pub fn source_secret(grain: &Name) -> Option<Name> {
-    format!("compose-source-{:.48}", grain.as_str()).trim_end_matches('-').parse().ok()
+    let hashed = || format!("compose-hashed-{}", blake3::hash(grain.as_str().as_bytes()).to_hex());
+    format!("compose-source-{grain}").parse().ok().or_else(|| hashed().get(..48)?.parse().ok())
 }
 
 /// Everything that the translation of a compose project reads, except for the data in bound directories.
@@ -137,4 +138,15 @@ pub struct SourceEdit {
     /// Starts from the previous state of the project. This restores no data.
     #[serde(default)]
     pub undo: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_with_the_same_beginning_have_different_secrets() {
+        let of = |end: char| source_secret(&format!("{}{end}", "a".repeat(62)).parse().unwrap());
+        assert!(of('b').is_some() && of('b') != of('c'));
+    }
 }

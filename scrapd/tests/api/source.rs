@@ -71,6 +71,9 @@ async fn edit_changes_one_variable_and_undo_returns_to_the_same_application() {
     assert_eq!(lab.post(&diff, &values.to_string()).await.ok(200).json(), json!([]));
 
     lab.post(PATH, &json!({"revision": first["revision"]}).to_string()).await.ok(409);
+    let undo = json!({"revision": second["revision"], "undo": true}).to_string();
+    let notices = lab.post(&format!("{PATH}?dryRun=true"), &undo).await.json()["notices"].take();
+    assert!(notices.to_string().contains("previous state: `.env`, `TZ`"), "{notices}");
     apply(&lab, edit(&lab, json!({"undo": true})).await).await;
     assert_eq!(app(&lab).await, before);
     assert_eq!(read(&lab).await["variables"], first["variables"]);

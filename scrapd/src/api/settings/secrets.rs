@@ -109,13 +109,21 @@ fn differences<T: PartialEq>(
     old: &BTreeMap<String, T>,
     new: &BTreeMap<String, T>,
 ) -> Vec<FieldChange> {
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
     let change = |name: &String| FieldChange {
         pointer: format!("/{kind}/{}", name.replace('~', "~0").replace('/', "~1")),
         before: old.get(name).map(|_| "old".into()),
         after: new.get(name).map(|_| "new".into()),
     };
-    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).map(change).collect()
+    differing(old, new).map(change).collect()
+}
+
+/// Returns the keys that have different values in two maps, or a value in only one.
+pub(crate) fn differing<'m, T: PartialEq>(
+    old: &'m BTreeMap<String, T>,
+    new: &'m BTreeMap<String, T>,
+) -> impl Iterator<Item = &'m String> {
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    names.into_iter().filter(|name| old.get(*name) != new.get(*name))
 }
 
 /// Removes a secret that no grain uses.

@@ -25,7 +25,7 @@ use crate::api::access::tokens::no_store;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{Api, find_grain};
-use crate::api::settings::secrets::{self, SECRET_MAX};
+use crate::api::settings::secrets::{self, SECRET_MAX, differing};
 use crate::api::view;
 
 /// Number of projects that are kept for a grain, if they fit into its secret.
@@ -255,10 +255,23 @@ fn edited_project(history: &History, edit: &SourceEdit) -> ApiResult<Project> {
             new.image.clone_from(&running.image);
         }
     }
+    if let Some((_, present)) = history.present.as_ref().filter(|_| edit.undo) {
+        project.notices.extend(describe_undo(present, &project));
+    }
     for path in edited.files.into_keys().filter(|it| !project.source.files.contains_key(it)) {
         let message = format!("`{path}` is not kept, because the project does not read it");
         let hint = "name it in a compose file; a bound directory needs `:ro`";
         project.notices.push(Remark::about(path, message, hint));
     }
     Ok(project)
+}
+
+/// Names what an undo changes. The client has neither the previous files nor the hidden values.
+fn describe_undo(present: &Project, previous: &Project) -> Option<Remark> {
+    let (new, old) = (&present.source.files, &previous.source.files);
+    let variables = differing(&present.private.variables, &previous.private.variables);
+    let names: Vec<_> = differing(new, old).chain(variables).map(|it| format!("`{it}`")).collect();
+    let message =
+        format!("these files and variables return to their previous state: {}", names.join(", "));
+    (!names.is_empty()).then(|| Remark::about(String::new(), message, ""))
 }
