@@ -7,7 +7,7 @@ use std::path::Path;
 
 use ring::pbkdf2;
 use scrap_schema::id::Name;
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind};
+use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind, parse};
 use scrap_schema::spec::Protocol;
 use scrap_schema::spec::app::{App, MountKind, PrivateValues, default_health, named_secrets};
 use scrap_schema::strict::KeyName;
@@ -46,6 +46,38 @@ impl Project {
         };
         without_images(&self.app) == without_images(present)
             && name_of_secret(self, present) == present.secret
+    }
+
+    /// Returns whether a grain has the labels, the ingress rules and the other settings of this project.
+    #[must_use]
+    pub fn has_settings_of(&self, present: &Manifest) -> bool {
+        let settings = |Manifest { metadata, mut kind, .. }: Manifest| {
+            if let ManifestKind::Grain(spec) = &mut kind {
+                spec.app = None;
+                spec.secrets.sort();
+            }
+            (metadata.labels, kind)
+        };
+        let own = parse("x-scrap", &self.document(Some(present), None).to_string());
+        own.ok().and_then(|mut it| it.pop()).map(settings) == Some(settings(present.clone()))
+    }
+
+    /// Makes the grain lose the settings that an earlier `x-scrap` had and this one lacks. Otherwise it keeps them.
+    pub fn remove_settings_of(&mut self, earlier: &Self) {
+        // The rules are replaced anyway.
+        for (key, before) in earlier.extension.iter().filter(|it| it.0 != "ingress") {
+            // These have other keys, too.
+            let is_shared = ["app", "labels", "network", "resources"].contains(&key.as_str());
+            let missing = if is_shared { json!({}) } else { Value::Null };
+            let now = self.extension.entry(key).or_insert(missing);
+            if let (Value::Object(now), Value::Object(before)) = (now, before) {
+                for name in
+                    before.keys().filter(|it| (key.as_str(), it.as_str()) != ("network", "name"))
+                {
+                    now.entry(name).or_insert(Value::Null);
+                }
+            }
+        }
     }
 
     /// Returns the name of the second network, which cannot be the first one.

@@ -11,9 +11,10 @@ use super::browser::{OWN, send, sign_in, user};
 use super::lab::Lab;
 
 const HOST: &str = "scrap.home.test";
-/// The flags of an authenticator: the user is present, is verified, and a new credential follows.
+/// The flags of an authenticator: the user is present, is verified, the passkey has a backup, and a new one follows.
 const PRESENT: u8 = 0x01;
 const VERIFIED: u8 = 0x04;
+const SYNCHRONISED: u8 = 0x18;
 const ATTESTED: u8 = 0x40;
 
 /// An authenticator with one credential, whose id is its public key.
@@ -143,6 +144,15 @@ async fn response_is_rejected_if_it_is_repeated_foreign_or_without_a_pin() {
     let without_pin = key.sign(&challenge(&lab).await, HOST, PRESENT);
     for body in [accepted, other_key, other_page, without_pin] {
         assert_eq!(sign_in(node, body.clone()).await, Err(401), "{body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn passkey_works_when_its_synchronisation_begins_and_ends() {
+    let lab = Lab::one().await;
+    let (_, key, _) = enrol(&lab, json!({"role": "admin"})).await;
+    for flags in [PRESENT | VERIFIED | SYNCHRONISED, PRESENT | VERIFIED] {
+        sign_in(&lab.nodes[0], key.sign(&challenge(&lab).await, HOST, flags)).await.unwrap();
     }
 }
 

@@ -89,7 +89,36 @@ async fn edit_keeps_the_image_of_an_update_unless_it_names_another() {
     assert_eq!(read(&lab).await["images"], json!({"web": "docker.io/library/nginx:2"}));
     assert_eq!(image(&edit(&lab, zone("CET")).await), "docker.io/library/nginx:2");
     let files = json!({"files": {"compose.yaml": COMPOSE.replace("nginx:1", "nginx:3")}});
-    assert_eq!(image(&edit(&lab, files).await), "docker.io/library/nginx:3");
+    let newest = edit(&lab, files).await;
+    assert_eq!(image(&newest), "docker.io/library/nginx:3");
+    apply(&lab, newest).await;
+    assert_eq!(image(&edit(&lab, json!({"undo": true})).await), "docker.io/library/nginx:2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_of_an_edit_count_when_they_are_applied_and_end_with_its_undo() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let grain = async || {
+        let mut view = lab.get("/v1/grains/site").await.json();
+        (view["metadata"]["labels"].take(), view["spec"].take())
+    };
+    let text = async || {
+        let mut view = read(&lab).await;
+        assert_eq!(view["current"], true);
+        view["files"][0]["text"].take()
+    };
+    let before = grain().await;
+    let settings = "x-scrap: {labels: {owner: ana}, policy: relaxed, resources: {memory: 1GiB}}";
+    let edited = json!(format!("{COMPOSE}{settings}"));
+    let manifests = edit(&lab, json!({"files": {"compose.yaml": edited}})).await;
+    assert_eq!(text().await, COMPOSE);
+    apply(&lab, manifests).await;
+    assert_eq!((text().await, grain().await.0), (edited.clone(), json!({"owner": "ana"})));
+    let manifests = edit(&lab, json!({"undo": true})).await;
+    assert_eq!(text().await, edited);
+    apply(&lab, manifests).await;
+    assert_eq!((text().await, grain().await), (json!(COMPOSE), before));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,8 +22,9 @@ fn names_a_secret(name: &str) -> bool {
 fn is_setting(name: &str, value: &str) -> bool {
     let last = name.rsplit('_').next().unwrap_or_default().to_uppercase();
     let is_switch = ["true", "false", "yes", "no", "on", "off"].contains(&&*value.to_lowercase());
-    // A URL can contain a login, and `$` can be a reference to another variable.
-    let is_plain = !value.contains(['@', '$', '?', '\n']);
+    // A URL can contain a login or a secret path, and `$` can be a reference to another variable.
+    let has_path = value.split_once("://").is_some_and(|it| it.1.contains('/'));
+    let is_plain = !has_path && !value.contains(['@', '$', '?', '\n']);
     is_switch
         || is_plain && !names_a_secret(name) && SETTINGS.split_whitespace().any(|it| it == last)
 }
@@ -39,8 +40,13 @@ fn shown_text(path: &str, file: &SourceFile) -> Option<String> {
         FileRole::Secret | FileRole::Variables => None,
         FileRole::Compose => text_of(file),
         FileRole::Bound if names_a_secret(name) || name.split('.').any(|it| it == "env") => None,
-        FileRole::Bound => text_of(file).filter(|text| !text.contains("PRIVATE KEY")),
+        FileRole::Bound => text_of(file).filter(|text| !has_private_key(text)),
     }
+}
+
+/// Recognises the forms of PEM, WireGuard and JSON files.
+fn has_private_key(text: &str) -> bool {
+    text.to_lowercase().replace([' ', '_', '-'], "").contains("privatekey")
 }
 
 /// Returns the files of a project, beginning with its compose files.

@@ -24,6 +24,7 @@ services:
       - ./site/index.html:/index.html:ro
       - ~/home.conf:/home.conf:ro
       - ./tls.pem:/tls.pem:ro
+      - ./wg0.conf:/wg0.conf:ro
 secrets:
   login: {file: login.txt}
 ";
@@ -42,9 +43,10 @@ fn photos() -> Project {
                 "app.env",
                 "URL=https://ana:hidden-2@db\nAPI_KEY_NAME=hidden-3\nSIGNUP=true\nA='hidden\n-4'\nB=1",
             ),
-            ("raw.env", "RAW=hidden-5 \"$x\n"),
+            ("raw.env", "NTFY_HOST=https://ntfy/hidden-11\nRAW=hidden-5 \"$x\n"),
             ("login.txt", "hidden-6"),
             ("tls.pem", "-----BEGIN PRIVATE KEY-----\nhidden-7"),
+            ("wg0.conf", "PrivateKey = hidden-10"),
             ("conf/a.conf", "one"),
             ("conf/empty/", ""),
             ("data/rows.db", "hidden-8"),
@@ -94,8 +96,8 @@ fn view_has_settings_and_bound_files_but_no_secret() {
     assert_eq!(Vec::from_iter(shown).join(" "), expected);
     let listed =
         variables.iter().map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or("?")));
-    let expected = "VERSION=1 TZ=Europe/Oslo DB_PASSWORD=? URL=? API_KEY_NAME=? SIGNUP=true A=? B=? RAW=? \
-        FROM_SHELL=? HOME=/home/ada";
+    let expected = "VERSION=1 TZ=Europe/Oslo DB_PASSWORD=? URL=? API_KEY_NAME=? SIGNUP=true A=? B=? \
+        NTFY_HOST=? RAW=? FROM_SHELL=? HOME=/home/ada";
     assert_eq!(Vec::from_iter(listed).join(" "), expected);
 }
 

@@ -34,6 +34,9 @@ const CHALLENGE_LIFETIME: Span = Span::from_secs(300);
 const CHALLENGES_MAX: usize = 1_000;
 /// Limit of a stored credential. One with a large RSA key has 2 KiB.
 const CREDENTIAL_MAX: usize = 8 << 10;
+/// The place of the flags in the data of an authenticator, and the flag of a passkey that can be synchronised.
+const FLAGS_OFFSET: usize = 32;
+const BACKUP_ELIGIBLE: u8 = 0x08;
 
 /// The open challenges by their id. Newer ids are greater.
 #[derive(Default)]
@@ -122,7 +125,8 @@ fn credential<T: DeserializeOwned>(value: Value) -> ApiResult<T> {
 }
 
 fn rejected(code: Code, why: impl std::fmt::Display) -> ApiError {
-    ApiError::new(code, format!("the passkey was not accepted: {why}")).hint("try again")
+    ApiError::new(code, format!("the passkey was not accepted: {why}"))
+        .hint("try again. If it still fails, sign in with a new link, and add a new passkey")
 }
 
 const NO_CHALLENGE: &str = "the request is older than 5 minutes, or the leader has changed";
@@ -215,11 +219,15 @@ pub(super) async fn authenticate(
         token.passkey().is_some_and(|it| it.host == host)
             && api.read(|cluster| authentication::token_expiry(cluster, name, "")).is_some()
     };
-    let (name, token, mut key) =
+    let (name, token, key) =
         find(api, shown.get_credential_id()).filter(is_valid).ok_or_else(|| {
             ApiError::new(Code::Unauthenticated, "this passkey was removed, or has expired")
                 .hint("ask an admin for a new link, and delete the passkey on your device")
         })?;
+    // The library rejects a change of this flag, but iCloud and KeePassXC change it. The signature covers it.
+    let flags = shown.response.authenticator_data.get(FLAGS_OFFSET);
+    let backup_eligible = flags.is_some_and(|it| it & BACKUP_ELIGIBLE != 0);
+    let mut key = webauthn::Passkey::from(webauthn::Credential { backup_eligible, ..key.into() });
     let result = relying_party(&host)?.finish_discoverable_authentication_v2(&shown, state, &key);
     key.update_credential(&result.map_err(|error| rejected(Code::Unauthenticated, error))?);
     request.principal = authentication::client_of_token(&name, &token);

@@ -19,6 +19,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::spec::app::App;
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
 use super::prepare::{prepare_project, refusal};
 use crate::api::access::tokens::no_store;
@@ -41,8 +42,42 @@ struct Stored {
     revision: u64,
     by: String,
     at: Timestamp,
-    edited: bool,
     source: ProjectSource,
+    /// The `x-scrap` of an edit, with `null` for the settings that it removes. An applied project has none.
+    edit: Option<Map<String, Value>>,
+    /// The images that updates had given to its services when another project replaced it.
+    images: BTreeMap<String, String>,
+}
+
+/// The project that describes the services of an application.
+struct Present {
+    position: usize,
+    project: Project,
+    has_settings: bool,
+    /// The services that run another image than it names.
+    images: BTreeMap<String, String>,
+}
+
+impl Present {
+    fn of(position: usize, stored: &Stored, manifest: &Manifest, app: &App) -> Option<Self> {
+        let project = source::translate(&stored.source, Some(app)).ok();
+        let mut project = project.filter(|it| it.describes(app))?;
+        let edit = stored.edit.clone().unwrap_or_else(|| project.extension.clone());
+        let written = std::mem::replace(&mut project.extension, edit);
+        let has_settings = project.has_settings_of(manifest);
+        project.extension = written;
+        let running = app.services.iter().map(|(name, it)| (name.clone(), it.image.clone()));
+        let is_other = |(name, image): &(String, String)| {
+            project.app.services.get(name).is_some_and(|it| it.image != *image)
+        };
+        let images = running.filter(is_other).collect();
+        Some(Self { position, project, has_settings, images })
+    }
+
+    /// The grain may have refused a newer project that differs only in its settings or its images.
+    fn rank(&self) -> (bool, bool) {
+        (self.has_settings, self.images.is_empty())
+    }
 }
 
 /// An application with its projects.
@@ -51,8 +86,7 @@ struct History {
     app: App,
     /// Newest first.
     projects: Vec<Stored>,
-    /// The position of the project that describes the services, and its translation.
-    present: Option<(usize, Project)>,
+    present: Option<Present>,
 }
 
 impl History {
@@ -76,23 +110,21 @@ impl History {
         let json = packed.and_then(|it| zstd::bulk::decompress(&it, JSON_MAX).ok());
         let projects: Vec<Stored> =
             json.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
-        let mut present = None;
+        let mut present: Option<Present> = None;
         for (position, stored) in projects.iter().enumerate() {
-            let project = source::translate(&stored.source, Some(&app)).ok();
-            let Some(project) = project.filter(|it| it.describes(&app)) else { continue };
-            let is_exact = updated_images(&project, &app).is_empty();
-            if is_exact || present.is_none() {
-                present = Some((position, project));
-            }
-            if is_exact {
-                break;
+            // The name of each secret takes a slow hash.
+            if present.as_ref().is_none_or(|it| it.rank() < (true, true))
+                && let Some(other) = Present::of(position, stored, &manifest, &app)
+                && present.as_ref().is_none_or(|it| it.rank() < other.rank())
+            {
+                present = Some(other);
             }
         }
         Ok(Self { manifest, app, projects, present })
     }
 
     fn position(&self) -> usize {
-        self.present.as_ref().map_or(0, |it| it.0)
+        self.present.as_ref().map_or(0, |it| it.position)
     }
 
     /// Returns the project that users see and edit.
@@ -114,9 +146,9 @@ impl History {
         api: &Api,
         request: &ApiRequest,
         source: ProjectSource,
-        edited: bool,
+        edit: Option<Map<String, Value>>,
     ) -> ApiResult<()> {
-        let shown = self.shown().ok().filter(|it| it.source == source && it.edited == edited);
+        let shown = self.shown().ok().filter(|it| it.source == source && it.edit == edit);
         if shown.is_some() && self.position() == 0 {
             return Ok(());
         }
@@ -124,10 +156,13 @@ impl History {
         let secret: Name =
             source_secret(name).ok_or_else(|| ApiError::internal("the secret has no name"))?;
         let revision = self.projects.iter().map(|it| it.revision).max().unwrap_or(0) + 1;
-        self.projects.drain(..self.present.as_ref().map_or(0, |it| it.0));
+        self.projects.drain(..self.position());
+        if let Some((stored, present)) = self.projects.first_mut().zip(self.present) {
+            stored.images = present.images;
+        }
         self.projects.retain(|it| it.source != source);
         let (by, at) = (request.principal.who.clone(), clock::wall());
-        self.projects.insert(0, Stored { revision, by, at, edited, source });
+        self.projects.insert(0, Stored { revision, by, at, source, edit, images: BTreeMap::new() });
         let packed = tokio::task::spawn_blocking(move || pack(&self.projects)).await?;
         let packed = packed.ok_or_else(|| {
             let detail = "the files of the project need more than 64 KiB, even if compressed";
@@ -149,30 +184,22 @@ fn pack(projects: &[Stored]) -> Option<Vec<u8>> {
     })
 }
 
-/// Returns the services that run another image than a project names.
-fn updated_images(project: &Project, app: &App) -> BTreeMap<String, String> {
-    let running = app.services.iter().map(|(name, it)| (name.clone(), it.image.clone()));
-    running
-        .filter(|(name, image)| project.app.services.get(name).is_some_and(|it| it.image != *image))
-        .collect()
-}
-
 /// Returns the compose project of an application, without secret values.
 #[utoipa::path(get, path = "/v1/grains/{name}/source", operation_id = "get_source", tag = "apply",
     responses((status = 200, description = "The project", body = SourceView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&[])?;
     let history = History::read(&api, name).await?;
-    let Stored { revision, by, at, edited, source } = history.shown()?.clone();
-    let images = history.present.as_ref().map(|it| updated_images(&it.1, &history.app));
+    let Stored { revision, by, at, source, edit, .. } = history.shown()?.clone();
+    let present = history.present.as_ref();
     Ok(no_store(api.json(SourceView {
         revision,
         by,
         at,
-        edited,
-        current: images.is_some(),
+        edited: edit.is_some(),
+        current: present.is_some_and(|it| it.has_settings),
         can_undo: history.previous().is_some(),
-        images: images.unwrap_or_default(),
+        images: present.map(|it| it.images.clone()).unwrap_or_default(),
         files: source::files(&source),
         variables: source::variables(&source),
     })))
@@ -187,7 +214,7 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
     let source = request.json()?;
     let history = History::read(&api, name).await?;
     if api.read(|cluster| cluster.all_run(Feature::Sources.since())) {
-        history.add(&api, &request, source, false).await?;
+        history.add(&api, &request, source, None).await?;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -203,15 +230,16 @@ pub(crate) async fn edit(api: Api, Named(name): Named, request: ApiRequest) -> A
     let is_dry = request.query(&["dryRun"])?.flag("dryRun")?;
     let edit: SourceEdit = request.json()?;
     let (history, for_work) = (History::read(&api, name).await?, api.clone());
-    let (history, mut prepared) = tokio::task::spawn_blocking(move || {
+    let (history, settings, mut prepared) = tokio::task::spawn_blocking(move || {
         let project = edited_project(&history, &edit)?;
+        let settings = project.extension.clone();
         let prepared = prepare_project(&for_work, project, Some(&history.manifest), None)?;
-        Ok::<_, ApiError>((history, prepared))
+        Ok::<_, ApiError>((history, settings, prepared))
     })
     .await??;
     let (secret, source) = (prepared.secret.take(), prepared.source.take());
     if let Some(source) = source.filter(|_| !is_dry) {
-        history.add(&api, &request, source, true).await?;
+        history.add(&api, &request, source, Some(settings)).await?;
         if let Some(secret) = secret {
             let command = secrets::put_command(&api, &secret.name, secret.value.as_bytes())?;
             api.propose_next(&request, command).await??;
@@ -238,25 +266,20 @@ fn edited_project(history: &History, edit: &SourceEdit) -> ApiResult<Project> {
     let mut project =
         source::translate(&edited, Some(&history.app)).map_err(|all| refusal(all, None))?;
     // A renamed grain keeps the name in its files.
-    if project.name != *name && history.present.as_ref().is_none_or(|it| it.1.name != project.name)
+    if project.name != *name
+        && history.present.as_ref().is_none_or(|it| it.project.name != project.name)
     {
         let file = edited.compose_files.first().cloned().unwrap_or_default();
         let message = format!("the files name the project {}, not {name}", project.name);
         let hint = format!("write `name: {name}`, or rename it with `scrapctl rename`");
         return Err(refusal(vec![Remark::about(file, message, &hint)], None));
     }
-    // Otherwise each edit would undo the last update.
-    let named = history.present.iter().flat_map(|it| &it.1.app.services);
-    for (service, before) in named {
-        if let Some(new) =
-            project.app.services.get_mut(service).filter(|it| it.image == before.image)
-            && let Some(running) = history.app.services.get(service)
-        {
-            new.image.clone_from(&running.image);
+    if let Ok(earlier) = source::translate(&shown.source, Some(&history.app)) {
+        project.remove_settings_of(&earlier);
+        if edit.undo {
+            project.notices.extend(describe_undo(&earlier, &project));
         }
-    }
-    if let Some((_, present)) = history.present.as_ref().filter(|_| edit.undo) {
-        project.notices.extend(describe_undo(present, &project));
+        choose_images(&mut project, &earlier, &history.app, edit.undo.then_some(base));
     }
     for path in edited.files.into_keys().filter(|it| !project.source.files.contains_key(it)) {
         let message = format!("`{path}` is not kept, because the project does not read it");
@@ -264,6 +287,23 @@ fn edited_project(history: &History, edit: &SourceEdit) -> ApiResult<Project> {
         project.notices.push(Remark::about(path, message, hint));
     }
     Ok(project)
+}
+
+/// Keeps the image of an update, unless an edit changes the image of its service. An undo returns to the image that ran
+/// with the previous project.
+fn choose_images(project: &mut Project, earlier: &Project, app: &App, previous: Option<&Stored>) {
+    for (name, service) in &mut project.app.services {
+        let Some(running) = app.services.get(name) else { continue };
+        if earlier.app.services.get(name).is_some_and(|it| it.image == service.image) {
+            service.image.clone_from(&running.image);
+        } else if let Some(previous) = previous {
+            service.image = previous.images.get(name).unwrap_or(&service.image).clone();
+            let message =
+                format!("service {name} returns to {}, but its data do not", service.image);
+            let hint = "if the other image has converted them, undo the update instead";
+            project.notices.push(Remark::about(String::new(), message, hint));
+        }
+    }
 }
 
 /// Names what an undo changes. The client has neither the previous files nor the hidden values.
