@@ -37,7 +37,7 @@ scenario('link_signs_in_and_leaves_no_code_in_the_url', async () => {
 });
 
 scenario('empty_cluster_shows_the_next_step', async () => {
-  await see('Run your first grain');
+  await see('Run your first application');
   await checkAccessibility();
 });
 
@@ -54,7 +54,8 @@ scenario('editor_creates_a_backup_target_and_a_policy', async () => {
 
 scenario('form_creates_a_grain_from_a_template', async () => {
   await click('Overview');
-  await click('New grain');
+  await click('New application');
+  await click('Template');
   await fillForm('wiki', 'owner=ana');
   await checkAccessibility();
   await click('Review');

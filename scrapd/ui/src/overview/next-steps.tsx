@@ -16,9 +16,9 @@ export function NextSteps({ view }: { view: Cluster }) {
         <li class="note">
           <Icon name="grain" />
           <div>
-            <b>Run your first grain</b><p>A grain is a service with its data. The cluster copies and moves both.</p>
+            <b>Run your first application</b><p>Choose one from the catalogue, or paste a compose file.</p>
           </div>
-          {may('create') && <span class="actions"><a class="btn main" href="/ui/new">New grain</a></span>}
+          {may('apply') && <span class="actions"><a class="btn main" href="/ui/new/compose">New application</a></span>}
         </li>
         {view.voters.length < VOTERS_FOR_FAILOVER && (
           <li class="note">
