@@ -53,7 +53,11 @@ scenario('changed_proxy_keeps_its_other_settings_like_the_command', async () => 
   await runCommand(before);
   await open('grains/proxy');
   await click('Change…', card('Proxy'));
-  const command = await submit('Change now', { 'VPS': 'vps.test:51821', 'Name of this dashboard': 'ui.home.test' });
+  await dialog().getByText('Another certificate authority').click();
+  const command = await submit('Change now', {
+    'VPS': 'vps.test:51821', 'Name of this dashboard': 'ui.home.test', 'ACME server': 'https://ca.test/dir',
+    'Root certificate': 'token',
+  });
   const ofForm = await objects();
   assert.deepEqual((await grain('proxy')).spec.proxy?.local, ['10.8.0.0/24']);
   await runCommand(before);

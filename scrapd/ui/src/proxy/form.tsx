@@ -38,6 +38,7 @@ export function ProxyForm({ present }: { present?: Grain }) {
   const [provider, variableText] = [useSignal(acme?.dns?.provider ?? ''), useSignal('')];
   const [endpoint, chosenNetwork, range] = [useSignal(tunnel?.endpoint ?? ''), useSignal(''), useSignal('')];
   const dashboard = useSignal(dashboardRule(present?.spec ?? {})?.host ?? '');
+  const [server, rootText] = [useSignal(acme?.server ?? ''), useSignal('')];
   const networkNames = useResource(networks).data?.map((it) => it.metadata.name);
   const lacksNetwork = !present && networkNames?.length === 0;
   const isNameTaken = useResource(grains).data?.some((it) => it.metadata.name === PROXY && !it.spec.proxy);
@@ -46,10 +47,13 @@ export function ProxyForm({ present }: { present?: Grain }) {
   const variables = Object.entries(pairsIn(provider.value.trim() && variableText.value))
     .map(([key, value], at) => ({ key, value, secret: `${prefix}-${at}` }));
   const secrets = { ...acme?.dns?.secrets, ...Object.fromEntries(variables.map((it) => [it.key, it.secret])) };
+  const rootSecret = useMemo(() => newSecretName('acme-root'), []);
+  const root = server.value.trim() && rootText.value.trim() ? { secret: rootSecret, value: rootText.value } : undefined;
   const choices: Choices = {
     domains: domains.value.split(' ').filter(Boolean),
     email: email.value.trim() || undefined,
     dns: provider.value.trim() ? { provider: provider.value.trim(), secrets } : undefined,
+    ...server.value.trim() && { server: server.value.trim(), serverRoot: root?.secret ?? acme?.serverRoot },
     endpoint: endpoint.value.trim(),
     dashboard: dashboard.value.trim(),
   };
@@ -67,7 +71,7 @@ export function ProxyForm({ present }: { present?: Grain }) {
       ? withChoices(current.spec, choices)
       : { ...spec, app: spec.app && (await pinImages(spec.app, report)) };
     const others = current ? [] : await prerequisites(lacksNetwork ? range.value.trim() : undefined);
-    for (const { secret, value } of variables) await putSecret(secret, value);
+    for (const { secret, value } of [...variables, ...root ? [root] : []]) await putSecret(secret, value);
     const result = await body(api.POST('/v1/apply', {
       params: { query: { checkIndex: modifyIndex } },
       body: [...others, { apiVersion, kind: 'Grain', metadata: { name, labels, annotations }, spec: applied }],
@@ -78,6 +82,7 @@ export function ProxyForm({ present }: { present?: Grain }) {
   const command = inSequence(
     lacksNetwork && scrapctl('network', 'create', NEW_NETWORK, range.value.trim()),
     ...variables.map((it) => scrapctl('secret', 'set', it.secret)),
+    root && scrapctl('secret', 'set', root.secret, '--whole'),
     scrapctl('proxy', 'create', present && '--replace', optionsOf(spec)),
   );
   return (
@@ -108,7 +113,15 @@ export function ProxyForm({ present }: { present?: Grain }) {
             <TextField label="Variables of the provider" value={variableText} rows={2} required={!acme?.dns}
               help="One KEY=VALUE in each line, such as CF_DNS_API_TOKEN=…. They are stored as secrets" />
           )}
-          {!acme?.server && <p>The proxy accepts the terms of Let's Encrypt for you.</p>}
+          <details open={Boolean(acme?.server)}>
+            <summary>Another certificate authority</summary>
+            <div class="stack">
+              <TextField label="ACME server" value={server} pattern=" *https://\S+ *" help="The URL of its directory" />
+              <TextField label="Root certificate" value={rootText} rows={3}
+                help="Optional: the PEM file that its HTTPS needs. If this is empty, a stored one stays" />
+            </div>
+          </details>
+          {!choices.server && <p>The proxy accepts the terms of Let's Encrypt for you.</p>}
         </>
       )}
     </Action>

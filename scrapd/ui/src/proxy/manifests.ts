@@ -14,6 +14,9 @@ export interface Choices {
   domains: string[];
   email?: string;
   dns?: Schemas['DnsChallenge'];
+  /** The ACME server instead of Let's Encrypt, and the secret with its root certificate. */
+  server?: string;
+  serverRoot?: string | null;
   /** The VPS. */
   endpoint?: string;
   /** The host name of the dashboard. */
@@ -51,15 +54,16 @@ export function dashboardRule({ ingress }: Spec): Schemas['Ingress'] | undefined
 }
 
 /** Changes the settings that the form has, and keeps all others. */
-export function withChoices(spec: Spec, { domains, email, dns, endpoint, dashboard }: Choices): Spec {
+export function withChoices(spec: Spec, choices: Choices): Spec {
+  const { domains, email, dns, server, serverRoot, endpoint, dashboard } = choices;
   const { acme } = spec.proxy ?? {};
-  const obsolete = Object.values(acme?.dns?.secrets ?? {});
+  const obsolete = [...Object.values(acme?.dns?.secrets ?? {}), acme?.serverRoot];
   const challenge = dns && { resolvers: acme?.dns?.resolvers ?? RESOLVERS, ...dns };
   const rule = { port: DASHBOARD_PORT, scheme: 'https', ...dashboardRule(spec), host: dashboard } as const;
   return {
     ...spec,
     secrets: spec.secrets?.filter((it) => !obsolete.includes(it)),
-    proxy: { ...spec.proxy, domains, acme: acme && { ...acme, email, dns: challenge } },
+    proxy: { ...spec.proxy, domains, acme: acme && { ...acme, email, dns: challenge, server, serverRoot } },
     tunnel: endpoint ? { ports: [80, 443], ...spec.tunnel, endpoint } : undefined,
     ingress: [...spec.ingress?.filter((it) => !it.host) ?? [], ...(dashboard ? [rule] : [])],
   };
