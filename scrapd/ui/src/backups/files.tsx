@@ -4,8 +4,9 @@ import { useLocation } from 'preact-iso';
 import { Action, done } from '../actions/action';
 import { api, ApiError, body, named, send, withQuery } from '../api/client';
 import { pause } from '../api/streams';
-import type { Schemas } from '../api/types';
-import { useRead } from '../live/resource';
+import type { Grain, Schemas } from '../api/types';
+import { grains } from '../live/lists';
+import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { Icon } from '../parts/icon';
 import { Head, Loaded } from '../parts/layout';
@@ -16,6 +17,8 @@ import { capital, dayAndClock, size, visible } from '../text/format';
 import { apiUrl, filesUrl, type Source, sourceIn } from './source';
 
 const POLL_MS = 300;
+/** The folder with all data of an application. The others belong to SCRAP. */
+const VOLUMES = '/volumes';
 
 interface EntryProps {
   source: Source;
@@ -120,7 +123,7 @@ function Folder({ source, folder }: { source: Source; folder: string }) {
     <section class="card">
       <header>
         <nav class="crumbs" aria-label="Folder">
-          <a href={filesUrl(source)}>Top</a>
+          <a href={filesUrl(source, '/')}>Top</a>
           {parts.map((part, at) => <Fragment key={at}> / <a href={urlUpTo(at)}><bdi>{part}</bdi></a></Fragment>)}
         </nav>
       </header>
@@ -142,7 +145,7 @@ function Folder({ source, folder }: { source: Source; folder: string }) {
 }
 
 export function FilesPage() {
-  const { query } = useLocation();
+  const [{ query }, known] = [useLocation(), useResource(grains)];
   const source = sourceIn(query);
   if (!source) return <Head title="Files" facts="This address names no snapshot, backup or orphan." />;
   const facts = (
@@ -151,6 +154,9 @@ export function FilesPage() {
       <span>{capital(source.kind)} {source.time ? `of ${dayAndClock(source.time)}` : source.id}</span>
     </>
   );
-  const folder = query.path?.startsWith('/') ? query.path : '/';
-  return <><Head title="Files" facts={facts} /><Folder source={source} folder={folder} /></>;
+  const show = (all: Grain[]) => {
+    const isApplication = all.some((it) => it.metadata.name === source.grain && it.spec.app);
+    return <Folder source={source} folder={query.path?.startsWith('/') ? query.path : isApplication ? VOLUMES : '/'} />;
+  };
+  return <><Head title="Files" facts={facts} /><Loaded from={known}>{show}</Loaded></>;
 }
