@@ -1,5 +1,6 @@
 // The session of this browser. The cookie is not visible to the page, and the page stores no token.
 import { signal } from '@preact/signals';
+import { guessDevice } from '../text/device';
 import { api, body, problemOf, type ShownProblem } from './client';
 import type { Schemas } from './types';
 
@@ -13,9 +14,14 @@ export async function openSession(): Promise<void> {
   const code = new URLSearchParams(location.hash.slice(1)).get('code');
   if (code) {
     history.replaceState(null, '', location.pathname + location.search);
-    await api.POST('/v1/session', { body: { code } }).catch(keep);
+    await api.POST('/v1/session', { body: { code, device: guessDevice() } }).catch(keep);
   }
-  session.value = (await body(api.GET('/v1/session')).catch(keep)) ?? { provider: false };
+  await readSession().catch(keep);
+  session.value ??= { provider: false };
+}
+
+export async function readSession(): Promise<void> {
+  session.value = await body(api.GET('/v1/session'));
 }
 
 // A reload removes all data of the previous user from the page.

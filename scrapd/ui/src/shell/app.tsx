@@ -16,12 +16,13 @@ import { NodePage } from '../nodes/page';
 import { OverviewPage } from '../overview/page';
 import { Head } from '../parts/layout';
 import { SettingsPage } from '../settings/page';
+import { PasskeyOffer } from '../settings/passkey';
 import { Frame } from './frame';
 import { SignIn } from './sign-in';
 
 function screenOf(section: string, name: string | undefined): ComponentChildren {
   switch (section) {
-    case '': return <OverviewPage />;
+    case '': return <><PasskeyOffer /><OverviewPage /></>;
     case 'grains':
       if (name) return <GrainPage key={name} name={name} />;
       return isMember() ? <OverviewPage /> : <GrainsPage />;

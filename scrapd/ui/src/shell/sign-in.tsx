@@ -2,6 +2,8 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useState } from 'preact/hooks';
 import { api, body, isRejected, problemOf } from '../api/client';
+import { otherPasskeyUrl, passkeysWork, signInWithPasskey } from '../api/passkeys';
+import { isMember } from '../api/roles';
 import { session, sessionProblem, signIn } from '../api/session';
 import { pause } from '../api/streams';
 import type { Schemas } from '../api/types';
@@ -15,6 +17,24 @@ const CREATED = 201;
 
 function showProblem(error: unknown): void {
   sessionProblem.value = problemOf(error);
+}
+
+function Passkey() {
+  const [isBusy, url] = [useSignal(false), otherPasskeyUrl()];
+  const begin = () => {
+    [isBusy.value, sessionProblem.value] = [true, undefined];
+    void signInWithPasskey().catch(showProblem).finally(() => (isBusy.value = false));
+  };
+  if (!url && !passkeysWork()) return null;
+  return (
+    <Card title="With a passkey">
+      <div class="fields">
+        {url
+          ? <p>Passkeys work at <a class="link" href={url.href}>{url.hostname}</a>.</p>
+          : <button class="btn main" disabled={isBusy.value} onClick={begin}>Sign in with a passkey</button>}
+      </div>
+    </Card>
+  );
 }
 
 /** Signs in with the device flow of the identity provider. */
@@ -58,18 +78,21 @@ export function SignIn() {
       <div><Logo /><h1>Sign in to SCRAP</h1></div>
       {isRejected.value && session.value?.user && <p role="status">Your session has ended.</p>}
       {sessionProblem.value && <ProblemNote problem={sessionProblem.value} />}
+      <Passkey />
       {session.value?.provider && <Provider />}
       <Card title="With a link">
         <div class="fields">
           <p>Ask the person who runs your applications for a link. They create it in Settings, under Family.</p>
         </div>
       </Card>
-      <Card title="From a terminal">
-        <div class="fields">
-          <div><p>Open the dashboard, already signed in:</p><Command text="scrapctl ui" /></div>
-          <div><p>Or print a one-time link for a phone:</p><Command text="scrapctl ui --link" /></div>
-        </div>
-      </Card>
+      {!isMember() && (
+        <Card title="From a terminal">
+          <div class="fields">
+            <div><p>Open the dashboard, already signed in:</p><Command text="scrapctl ui" /></div>
+            <div><p>Or print a one-time link for a phone:</p><Command text="scrapctl ui --link" /></div>
+          </div>
+        </Card>
+      )}
       <Card title="With a token">
         <form class="fields" onSubmit={onSubmit(() => signIn(token.value.trim()).catch(showProblem))}>
           <TextField label="Token" type="password" value={token} required placeholder="scrap_…" />
