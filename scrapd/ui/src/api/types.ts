@@ -23,6 +23,7 @@ export type Route = Schemas['RouteView'];
 export type Source = Schemas['SourceView'];
 export type SourceEdit = Schemas['SourceEdit'];
 export type Target = Schemas['TargetView'];
+export type Token = Schemas['TokenView'];
 export type Volume = Schemas['VolumeView'];
 /** A grain or a volume. */
 export type Stored = Grain | Volume;

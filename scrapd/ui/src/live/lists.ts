@@ -49,6 +49,11 @@ export const templates = new Resource((query) => body(api.GET('/v1/templates', {
   everyMs: 30_000,
 });
 
+export const tokens = new Resource((query) => body(api.GET('/v1/tokens', { params: { query } })), {
+  needs: 'manageTokens',
+  everyMs: 30_000,
+});
+
 /** The names of all grains, volumes and nodes that were read. */
 export const knownNames = computed(() => {
   const objects = [grains, volumes, nodes].flatMap<Stored | Node>((it) => it.reading.value.data ?? []);

@@ -1,20 +1,23 @@
-// The settings: the own session, policies, networks, templates, secrets and tokens.
-import { useState } from 'preact/hooks';
-import { problemOf, type ShownProblem } from '../api/client';
-import { may } from '../api/roles';
-import { session, signOut } from '../api/session';
+// The settings: the own session, devices, policies, networks, templates, secrets and tokens.
+import type { ComponentChildren } from 'preact';
+import { useEffect } from 'preact/hooks';
+import { isMember, may } from '../api/roles';
+import { readSession, session, signOut } from '../api/session';
 import type { Schemas } from '../api/types';
 import { info } from '../live/connection';
 import { networks, policies, templates, targets } from '../live/lists';
 import { useResource } from '../live/resource';
+import { useAttempt } from '../parts/attempt';
 import { ActionButton } from '../parts/dialog';
 import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
 import { Table } from '../parts/table';
 import { LabelList, ProblemNote } from '../parts/text';
 import { count, size } from '../text/format';
+import { Devices } from './devices';
 import { Family } from './family';
 import { Notifiers } from './notifiers';
 import { Objects } from './objects';
+import { Passkey } from './passkey';
 import { PhoneLink } from './phone';
 import { Secrets } from './secrets';
 import { Tokens } from './tokens';
@@ -27,24 +30,25 @@ const EXAMPLE_POLICY = {
 
 function Session() {
   const user = session.value?.user;
-  const [problem, setProblem] = useState<ShownProblem>();
-  const leave = () => void signOut().catch((error: unknown) => setProblem(problemOf(error)));
+  const { start, problem } = useAttempt();
+  const facts: [string, ComponentChildren][] = isMember()
+    ? [['User', <bdi>{user?.grains.owner ?? user?.name}</bdi>], ['Device', user?.device && <bdi>{user.device}</bdi>]]
+    : [
+      ['User', <bdi>{user?.name}</bdi>],
+      ['Role', user?.role],
+      ['Limited to', Object.keys(user?.grains ?? {}).length > 0 && <LabelList labels={user?.grains} />],
+      ['Node', info.value && `${info.value.node}, version ${info.value.version}`],
+    ];
   const aside = (
     <>
       <ActionButton needs="manageTokens" dialog={<PhoneLink />}>Sign in a phone…</ActionButton>
-      <button type="button" class="btn" onClick={leave}>Sign out</button>
+      <button type="button" class="btn" onClick={() => start(signOut())}>Sign out</button>
     </>
   );
   return (
     <Card title="This session" aside={aside}>
       {problem && <ProblemNote problem={problem} />}
-      <Facts facts={[
-        ['User', <bdi>{user?.name}</bdi>],
-        ['Role', user?.role],
-        ['Limited to', Object.keys(user?.grains ?? {}).length > 0 && <LabelList labels={user?.grains} />],
-        ['Node', info.value && `${info.value.node}, version ${info.value.version}`],
-        ['Third-party code', <a href="/ui/licences.txt">Licences</a>],
-      ]} />
+      <Facts facts={[...facts, ['Third-party code', <a href="/ui/licences.txt">Licences</a>]]} />
     </Card>
   );
 }
@@ -96,12 +100,15 @@ function Templates() {
 }
 
 export function SettingsPage() {
+  // The dashboard can have got a name for passkeys since the page was loaded.
+  useEffect(() => void readSession().catch(() => undefined), []);
   return (
     <>
       <Head title="Settings" />
       <Tabs base="/ui/settings" label="Settings" tabs={[
-        { id: '', title: 'Session', content: () => <Session /> },
+        { id: '', title: 'Session', content: () => <><Session /><Passkey /></> },
         { id: 'family', title: 'Family', isShown: may('manageTokens'), content: () => <Family /> },
+        { id: 'devices', title: 'Devices', isShown: may('manageTokens'), content: () => <Devices /> },
         { id: 'notifications', title: 'Notifications', isShown: may('readNotifiers'), content: () => <Notifiers /> },
         { id: 'policies', title: 'Policies', isShown: may('readPolicies'), content: () => <Policies /> },
         { id: 'networks', title: 'Networks', isShown: may('readNetworks'), content: () => <Networks /> },

@@ -1,10 +1,10 @@
 // Lists, creates and revokes tokens.
 import { type Signal, useSignal } from '@preact/signals';
-import { Action, finished } from '../actions/action';
-import { api, body, named } from '../api/client';
-import type { Grain, Labels, Role } from '../api/types';
-import { grains } from '../live/lists';
-import { useRead, useResource } from '../live/resource';
+import { Action } from '../actions/action';
+import { api, body } from '../api/client';
+import type { Grain, Labels, Role, Token } from '../api/types';
+import { grains, tokens } from '../live/lists';
+import { useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { NameField, SelectField, TextField } from '../parts/fields';
 import { Card, Loaded } from '../parts/layout';
@@ -12,6 +12,7 @@ import { Table } from '../parts/table';
 import { LabelList, Secret } from '../parts/text';
 import { option, scrapctl } from '../text/command';
 import { day } from '../text/format';
+import { isDevice, Revoke } from './revoke';
 
 const ROLES: [Role, string][] = [
   ['viewer', 'Viewer: sees everything except the data'],
@@ -24,21 +25,19 @@ const PROGRAM_ROLE: [Role, string] = ['integration', 'Integration: reads health 
 interface Access {
   role: Signal<Role>;
   owner: Signal<string>;
-  expires: Signal<string>;
 }
 
-export function useAccess(expires: string): Access {
-  return { role: useSignal<Role>('viewer'), owner: useSignal(''), expires: useSignal(expires) };
+export function useAccess(): Access {
+  return { role: useSignal<Role>('viewer'), owner: useSignal('') };
 }
 
-/** Returns the fields of a request, and the same as options of `scrapctl`. */
-export function accessOf({ role, owner, expires }: Access) {
-  const isOwner = role.value === 'owner';
-  const labels: Labels | undefined = isOwner ? { owner: owner.value } : undefined;
-  const options = [
-    isOwner ? option('--owner', owner.value) : ['--role', role.value], option('--expires', expires.value),
-  ];
-  return { request: { role: role.value, grains: labels, expires: expires.value }, options };
+/** Returns the fields of a request. */
+export function accessOf({ role, owner }: Access): { role: Role; grains?: Labels } {
+  return { role: role.value, grains: role.value === 'owner' ? { owner: owner.value } : undefined };
+}
+
+export function roleOptions(role: Role, grains?: Labels) {
+  return role === 'owner' ? option('--owner', grains?.owner) : ['--role', role];
 }
 
 /** Returns the family members: the values of the label `owner`. */
@@ -46,11 +45,14 @@ export function ownersOf(all: Grain[] = []): string[] {
   return [...new Set(all.flatMap((it) => it.metadata.labels?.owner ?? []))].sort();
 }
 
-export function ExpiryField({ value }: { value: Signal<string> }) {
-  return <TextField label="Valid for" value={value} required pattern="[0-9]+(m|h|d)" help="Such as 12h or 30d" />;
+export function ExpiryField({ value, optionalHelp }: { value: Signal<string>; optionalHelp?: string }) {
+  return (
+    <TextField label="Valid for" value={value} required={!optionalHelp} pattern="[0-9]+(m|h|d)"
+      help={optionalHelp ?? 'Such as 12h or 30d'} />
+  );
 }
 
-export function AccessFields({ role, owner, expires, isForPrograms }: Access & { isForPrograms?: boolean }) {
+export function AccessFields({ role, owner, isForPrograms }: Access & { isForPrograms?: boolean }) {
   const owners = ownersOf(useResource(grains).data);
   return (
     <>
@@ -63,14 +65,14 @@ export function AccessFields({ role, owner, expires, isForPrograms }: Access & {
           No application belongs to <bdi>{owner.value}</bdi>.{owners.length > 0 && ` Known users: ${owners.join(', ')}`}
         </p>
       )}
-      <ExpiryField value={expires} />
     </>
   );
 }
 
 function NewToken() {
-  const [name, access] = [useSignal(''), useAccess('365d')];
-  const { request, options } = accessOf(access);
+  const [name, access, expires] = [useSignal(''), useAccess(), useSignal('365d')];
+  const request = { ...accessOf(access), expires: expires.value };
+  const options = [roleOptions(request.role, request.grains), option('--expires', request.expires)];
   const run = async () => {
     const { bearer, pass } = await body(api.POST('/v1/tokens', { body: { name: name.value, ...request } }));
     const content = (
@@ -87,27 +89,27 @@ function NewToken() {
     <Action title="New token" button="Create now" command={scrapctl('token', 'create', name.value, options)} run={run}>
       <NameField value={name} />
       <AccessFields {...access} isForPrograms />
+      <ExpiryField value={expires} />
     </Action>
   );
 }
 
-function Revoke({ name }: { name: string }) {
-  return (
-    <Action title={`Revoke the token ${name}`} button="Revoke now" isDangerous
-      command={scrapctl('token', 'revoke', name)}
-      run={() => finished(api.DELETE('/v1/tokens/{name}', named(name)))}>
+function RevokeButton({ token, all }: { token: Token; all: Token[] }) {
+  const dialog = (
+    <Revoke title={`Revoke the token ${token.name}`} button="Revoke now" token={token} all={all}>
       <p>Its open sessions end immediately.</p>
-    </Action>
+    </Revoke>
   );
+  return <ActionButton needs="manageTokens" kind="small" about={token.name} dialog={dialog}>Revoke…</ActionButton>;
 }
 
 export function Tokens() {
-  const tokens = useRead((query) => body(api.GET('/v1/tokens', { params: { query } })), [], { everyMs: 30_000 });
+  const isListed = (it: Token) => !it.used && !isDevice(it);
   return (
     <Card title="Tokens" aside={<ActionButton needs="manageTokens" dialog={<NewToken />}>New token…</ActionButton>}>
-      <Loaded from={tokens}>
-        {(rows) => (
-          <Table rows={rows.filter((it) => !it.used)} id={(it) => it.name} empty="There are no tokens." columns={[
+      <Loaded from={useResource(tokens)}>
+        {(all) => (
+          <Table rows={all.filter(isListed)} id={(it) => it.name} empty="There are no tokens." columns={[
             { head: 'Name', cell: (it) => <span class="name" title={it.name}>{it.name}</span> },
             { head: 'Role', class: 'text', cell: (it) => <>{it.role} <LabelList labels={it.grains} /></> },
             {
@@ -116,14 +118,7 @@ export function Tokens() {
               cell: (it) => <>{day(it.created)} <span class="dim">by <bdi>{it.by}</bdi></span></>,
             },
             { head: 'Expires', class: 'wide', cell: (it) => day(it.until) },
-            {
-              head: 'Actions', class: 'buttons',
-              cell: ({ name }) => (
-                <ActionButton needs="manageTokens" kind="small" about={name} dialog={<Revoke name={name} />}>
-                  Revoke…
-                </ActionButton>
-              ),
-            },
+            { head: 'Actions', class: 'buttons', cell: (it) => <RevokeButton token={it} all={all} /> },
           ]} />
         )}
       </Loaded>
