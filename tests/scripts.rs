@@ -47,6 +47,11 @@ scripts! {
     guides: "tests/docs/guides/run target/debug",
 }
 
+scripts! {
+    #[ignore = "needs lab, traefik"]
+    household: "tests/lab/dashboard target/debug",
+}
+
 /// Plays the same histories in every run, so that a failure is caused by the change.
 #[test]
 #[ignore = "needs setup"]

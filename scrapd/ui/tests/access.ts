@@ -1,27 +1,18 @@
 // Signing in and out at a node, and what each role gets. A request that a role may not send fails these tests.
 import assert from 'node:assert/strict';
-import { existsSync, readFileSync } from 'node:fs';
-import { gunzipSync } from 'node:zlib';
 import type { Node, Schemas } from '../src/api/types';
 import { DAY_MS } from '../src/text/format';
 import {
   app, checkAccessibility, click, confirm, dialog, EARLY_LOG, field, inNewPage, JARGON, loaded, open, page, row,
-  scenario, see, shownCommand,
+  scenario, see, serveBundle, shownCommand,
 } from './browser';
 import { createToken, grain, read, scrapctl, settingsOf, shell } from './cluster';
-
-const CONTENT_TYPES: Record<string, string> = { html: 'text/html', js: 'text/javascript', css: 'text/css' };
 
 const daysBetween = (from: string, to: string) => (Date.parse(to) - Date.parse(from)) / DAY_MS;
 
 /** Opens the page of a node. Its scripts come from `dist`, because the node may embed an older build. */
 async function openNode(): Promise<void> {
-  await page.route('**/ui/**', async (route) => {
-    const path = new URL(route.request().url()).pathname.replace('/ui', 'dist');
-    const file = existsSync(`${path}.gz`) ? path : 'dist/index.html';
-    const contentType = CONTENT_TYPES[file.replace(/.*\./, '')];
-    await route.fulfill({ contentType, body: gunzipSync(readFileSync(`${file}.gz`)) });
-  });
+  await serveBundle(page, 'dist');
   await page.goto(`https://${(await read<Node>('/v1/nodes/ada')).status.addresses.api}/ui/`);
   await see('Sign in to SCRAP');
 }
@@ -166,12 +157,14 @@ scenario('family_member_gets_the_label_and_the_token_of_the_command', async () =
       await see('mail');
     });
     const tokens = (await read<Schemas['TokenView'][]>('/v1/tokens')).filter((it) => it.grains?.owner === 'kim');
-    const access = tokens.map((it) => [it.role, it.grains, Math.round(daysBetween(it.created, it.until))]);
+    const access = tokens.map(
+      (it) => [it.role, it.grains, it.device, Math.round(daysBetween(it.created, it.until))],
+    );
     const objects = [access, await settingsOf('grains')];
-    for (const { name } of tokens) await scrapctl('token', 'revoke', name);
-    await click('Change…', row('kim'));
-    await field('mail').uncheck();
-    await confirm('Save');
+    await open('settings/family');
+    await click('Remove…', row('kim'));
+    await see("The session Kim's phone", dialog());
+    await confirm('Remove now');
     await row('kim').waitFor({ state: 'detached' });
     return objects;
   };
@@ -179,6 +172,7 @@ scenario('family_member_gets_the_label_and_the_token_of_the_command', async () =
   await click('New family member');
   await field('Name').fill('kim');
   await field('mail').check();
+  await field('Device').fill("Kim's phone");
   await see('wiki (ana would lose it)', dialog());
   await checkAccessibility();
   const command = await shownCommand();

@@ -1,9 +1,14 @@
 // Drives one page of Chromium. A scenario fails on any error in the console, which includes violations of the CSP.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { existsSync, readFileSync } from 'node:fs';
+import { test } from 'node:test';
+import { gunzipSync } from 'node:zlib';
 import axe from 'axe-core';
-import { type Browser, chromium, type Locator, type Page, type Route } from 'playwright-core';
-import { folder, shell, startCluster, startProxy, stopCluster, until, WAIT_LIMIT_MS } from './cluster';
+import {
+  type Browser, type BrowserContextOptions as PageOptions, chromium, type LaunchOptions, type Locator, type Page,
+  type Route,
+} from 'playwright-core';
+import { folder, shell, until, WAIT_LIMIT_MS } from './cluster';
 
 export const [DESKTOP, PHONE] = [{ width: 1440, height: 900 }, { width: 360, height: 740 }];
 /** Markup, quotes for a shell, and right-to-left text with a character that reverses the direction. */
@@ -11,53 +16,70 @@ export const HOSTILE = `<img src=x onerror=alert(1)> it's $(id) "שלום" \u202
 /** What a family member must not read. */
 export const JARGON = /grain|epoch|fenced|scrapctl|voter|leader/i;
 const USAGE_ERROR = 2;
+const CONTENT_TYPES: Record<string, string> = { html: 'text/html', js: 'text/javascript', css: 'text/css' };
 /** A dialog repeats its dry run, so the real request can overtake one and remove its object. */
 const LATE_DRY_RUN = /status of 404 .*[?&]dryRun=true/;
 /** The page of a new grain can read its log before the first start has created it. */
 export const EARLY_LOG = /status of 409 .*\/v1\/grains\/\w+\/logs\?tail=/;
 
 let browser: Browser | undefined;
+let pageOptions: PageOptions | undefined;
 let errors: string[] = [];
 export let page: Page;
 export let link: string;
 
+/** Replaces the bundle that a node embeds with the one in a folder. */
+export async function serveBundle(to: Page, bundle: string): Promise<void> {
+  await to.route('**/ui/**', async (route) => {
+    const path = new URL(route.request().url()).pathname.replace('/ui', bundle);
+    const file = existsSync(`${path}.gz`) ? path : `${bundle}/index.html`;
+    const contentType = CONTENT_TYPES[file.replace(/.*\./, '')];
+    await route.fulfill({ contentType, body: gunzipSync(readFileSync(`${file}.gz`)) });
+  });
+}
+
 /** Returns a page with cookies of its own. */
-export async function newPage(): Promise<Page> {
+export async function newPage(options?: PageOptions): Promise<Page> {
   assert(browser);
-  const it = await browser.newPage({ viewport: DESKTOP, ignoreHTTPSErrors: true, timezoneId: 'UTC' });
+  const defaults = { viewport: DESKTOP, ignoreHTTPSErrors: true, timezoneId: 'UTC' };
+  const it = await browser.newPage({ ...defaults, ...pageOptions, ...options });
   it.setDefaultTimeout(WAIT_LIMIT_MS);
   it.on('pageerror', (error) => errors.push(String(error)));
   it.on('dialog', (alert) => errors.push(`a script has run: ${alert.message()}`));
   it.on(
     'console', (message) => message.type() === 'error' && errors.push(`${message.text()} ${message.location().url}`),
   );
+  if (process.env.BUNDLE) await serveBundle(it, process.env.BUNDLE);
   return it;
 }
 
 /** Lets the functions of this module use another page during `work`. */
-export async function inNewPage(work: () => Promise<void>): Promise<void> {
+export async function inPage(other: Page, work: () => Promise<void>): Promise<void> {
   const first = page;
-  page = await newPage();
+  page = other;
   try {
     await work();
   } finally {
-    await page.close();
     page = first;
   }
 }
 
-before(async () => {
-  await startCluster();
-  link = await startProxy();
-  const executablePath = process.env.CHROMIUM ?? '/usr/bin/chromium';
-  browser = await chromium.launch({ executablePath, args: ['--font-render-hinting=none'] });
-  page = await newPage();
-});
+export async function inNewPage(work: () => Promise<void>): Promise<void> {
+  const other = await newPage();
+  await inPage(other, work).finally(() => other.close());
+}
 
-after(async () => {
+/** `url` is the link that signs the browser in. `options` apply to all pages. */
+export async function startBrowser(url: string, launch?: LaunchOptions, options?: PageOptions): Promise<void> {
+  const executablePath = process.env.CHROMIUM ?? '/usr/bin/chromium';
+  browser = await chromium.launch({ executablePath, args: ['--font-render-hinting=none'], ...launch });
+  [link, pageOptions] = [url, options];
+  page = await newPage();
+}
+
+export async function stopBrowser(): Promise<void> {
   await browser?.close();
-  await stopCluster();
-});
+}
 
 /** Defines a test. Chromium logs each failed request: `expected` matches those that the test causes on purpose. */
 export function scenario(name: string, work: () => Promise<void>, expected?: RegExp): void {
@@ -176,7 +198,7 @@ async function violations(): Promise<string[]> {
 export async function checkAccessibility(): Promise<void> {
   await loaded();
   if (!(await page.evaluate(() => 'axe' in window))) await page.evaluate(axe.source);
-  const found = [];
+  const [found, initial] = [[] as string[], page.viewportSize() ?? DESKTOP];
   for (const size of [PHONE, DESKTOP]) {
     await page.setViewportSize(size);
     for (const colorScheme of ['dark', 'light'] as const) {
@@ -184,6 +206,7 @@ export async function checkAccessibility(): Promise<void> {
       found.push(...(await violations()).map((it) => `${page.url()}, ${size.width} px, ${colorScheme}: ${it}`));
     }
   }
+  await page.setViewportSize(initial);
   assert.deepEqual(found, []);
 }
 

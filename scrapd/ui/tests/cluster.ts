@@ -12,7 +12,7 @@ import type { Grain } from '../src/api/types';
 import type { ObjectView } from '../src/text/manifest';
 
 export const NODES = ['ada', 'ben', 'cleo'];
-export const WAIT_LIMIT_MS = 60_000;
+export const WAIT_LIMIT_MS = Number(process.env.WAIT_LIMIT_MS ?? 60_000);
 /** The ports that the nodes of a demo use, counted from its first one. */
 const PORT_OFFSETS = [0, 1, 10, 11, 20, 21];
 

@@ -1,4 +1,5 @@
 // The browser tests share one cluster, and run in this order. Each file builds on the objects of the earlier ones.
+import './demo';
 import './first-steps';
 import './overview';
 import './grains';

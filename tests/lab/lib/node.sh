@@ -33,6 +33,7 @@ node_config() {
 data_dir = "$DIR/nodes/$node/data"
 run_dir = "$run"
 name = "$node"
+$([ -z "${SCRAP_CATALOGUE-}" ] || echo "catalogue = \"$SCRAP_CATALOGUE\"")
 role = "$([ "$node" = "$WITNESS" ] && echo witness || echo data)"
 
 [labels]
