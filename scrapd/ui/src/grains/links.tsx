@@ -18,9 +18,10 @@ interface Link {
 }
 
 /** Returns the host names and the open TCP ports, those first that a browser can open. */
-function linksOf({ spec, status: { routes = [], address, address6 } }: Grain): Link[] {
+function linksOf({ spec, status: { state, routes = [], address, address6 } }: Grain): Link[] {
+  // While the grain does not run, its ports work no better than its names.
   const named = (works: boolean) =>
-    routes.filter((it) => !it.problem === works).map(({ host, url }) => ({ text: host, url }));
+    routes.filter((it) => (!it.problem || state !== 'running') === works).map(({ host, url }) => ({ text: host, url }));
   // The ports of the proxy respond only to host names.
   const host = !spec.proxy && (address ?? (address6 && `[${address6}]`));
   const ports = (spec.ingress ?? []).flatMap(({ port, protocol, from, host: name }): Link[] => {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { app, card, click, confirm, field, JARGON, open, page, row, scenario, see } from '../browser';
 import { until } from '../cluster';
-import { DASHBOARD, lab, messages, picture, visit, write } from './household';
+import { APPLICATION, DASHBOARD, lab, messages, picture, visit, write } from './household';
 
 const OUTAGE = /status of 5\d\d|net::ERR_/;
 let victim = '';
@@ -24,6 +24,7 @@ scenario('page_and_message_explain_a_power_cut', async () => {
   await lab('kill', victim);
   const outlook = new RegExp(`notes is down because ${victim} is off.* It starts on .* in .*, with data from`);
   await see(outlook, app('notes'));
+  await see(APPLICATION, app('notes'));
   await picture('outage');
   const text = await message(/^notes is down/);
   assert.match(text, outlook);
