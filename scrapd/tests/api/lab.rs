@@ -97,15 +97,10 @@ pub(crate) async fn wait_for(description: &str, condition: impl AsyncFn() -> boo
 
 impl Lab {
     pub(crate) async fn one() -> Self {
-        Self::of_version(env!("CARGO_PKG_VERSION")).await
-    }
-
-    /// Starts a node that reports this version, so that the cluster uses no later feature.
-    pub(crate) async fn of_version(version: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let first = Node::start(dir.path(), 1).await;
         let lab = Self { nodes: vec![first], _dir: dir };
-        lab.form(version).await;
+        lab.form().await;
         lab
     }
 
@@ -138,14 +133,13 @@ impl Lab {
         self.nodes.push(node);
     }
 
-    async fn form(&self, version: &str) {
+    async fn form(&self) {
         let node = &self.nodes[0];
         let consensus = &node.daemon.consensus;
         consensus.form(node.daemon.addresses.peer.clone()).await.unwrap();
         consensus.leadership().wait_for(|present| present.is_leader).await.unwrap();
         let (name, timing) = ("attic".parse().unwrap(), Timing::default());
-        let mut node = new_node(node);
-        version.clone_into(&mut node.facts.version);
+        let node = new_node(node);
         self.propose(Command::FormCluster { first_id: None, cluster: CLUSTER, name, timing, node })
             .await;
     }
