@@ -166,10 +166,10 @@ scenario('page_shows_each_state_of_the_synchronous_copy', async () => {
   const active: Schemas['SyncView'] = { state: 'active', copy: 'ben', roundsPerMinute: 9, delayMs: 80 };
   const cases: [Partial<Schemas['SyncView']>, RegExp][] = [
     [{}, /Active on ben\s+Adds about 80 ms/],
-    [{ waitingMs: 40_000 }, /Slow\s+An answer has waited 40.s/],
-    [{ state: 'starting' }, /Starting\s+Answers wait/],
+    [{ waitingMs: 40_000 }, /Slow\s+A response has waited 40.s/],
+    [{ state: 'starting' }, /Starting\s+Responses wait/],
     [{ state: 'suspended', why: 'node ben is not online' }, /can lose acknowledged writes: node ben/],
-    [{ state: 'silent', why: HOSTILE }, /no answer after a write: .*<img/s],
+    [{ state: 'silent', why: HOSTILE }, /no response after a write: .*<img/s],
   ];
   for (const [change, text] of cases) {
     await answer('/v1/grains/mail', { ...mail, status: { ...mail.status, sync: { ...active, ...change } } });

@@ -22,14 +22,14 @@ function examples(): [Route, string, RegExp][] {
   return [
     [
       routeOf('good.test', { public: true, auth: 'auth.test', check: good }),
-      'Good', /wiki, port 80, public, login\s+Answered 200, 3.min ago\s+Certificate until 29 Mar 2099/,
+      'Good', /wiki, port 80, public, login\s+Responded with 200, 3.min ago\s+Certificate until 29 Mar 2099/,
     ],
     [routeOf(LONG_HOST), 'Note', /local\s+Not checked/],
     [routeOf('old.test', { check: { ...good, at: inMinutes(-30) } }), 'Note', /30.min ago/],
-    [routeOf('tcp.test', { url: undefined, scheme: 'tcp', check: { at } }), 'Good', /tcp, local\s+Answered with TLS/],
+    [routeOf('tcp.test', { url: undefined, scheme: 'tcp', check: { at } }), 'Good', /tcp, local\s+Responded with TLS/],
     [routeOf('new.test', { check: { ...missing, ordered: true } }), 'In progress', /Certificate ordered/],
     [routeOf('late.test', { check: { ...missing, nextOrder: inMinutes(15) } }), 'Warning', /next order in 15.min/],
-    [routeOf('down.test', { check: { at, error: 'timeout' }, problem: HOSTILE }), 'Warning', /No answer.*<img/s],
+    [routeOf('down.test', { check: { at, error: 'timeout' }, problem: HOSTILE }), 'Warning', /No response.*<img/s],
   ];
 }
 

@@ -28,7 +28,7 @@ export async function send(request: Request, limitMs?: number): Promise<Response
   const signal = limitMs ? AbortSignal.any([request.signal, AbortSignal.timeout(limitMs)]) : request.signal;
   const response = await fetch(request, { signal, cache: 'no-store' }).catch(() => {
     const hint = request.method === 'GET' ? undefined : 'the request may have had its effect; check before you retry';
-    throw new ApiError({ status: 0, detail: 'the node does not answer', hint });
+    throw new ApiError({ status: 0, detail: 'the node does not respond', hint });
   });
   if (response.ok) return response;
   if (response.status === 401 && !request.url.includes('/v1/session')) isRejected.value = true;

@@ -4,7 +4,7 @@ import { CheckField, TextField } from '../parts/fields';
 import type { Settings } from './settings';
 
 export const HOST = '([a-zA-Z0-9\\-]+\\.)+[a-zA-Z0-9\\-]+';
-export const PUBLIC_LABEL = 'Public: the name also answers to the internet';
+export const PUBLIC_LABEL = 'Public: the internet can also reach this name';
 const DEFAULT_PORT = 80;
 
 /** Returns the ingress rules and the options for the name. `ports` are the published TCP ports. */

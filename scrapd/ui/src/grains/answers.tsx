@@ -51,15 +51,15 @@ function syncAnswer(grain: Grain, sync: Schemas['SyncView']): Answer {
   const because = (effect: string) => <Sentence text={sync.why ? `${effect}: ${sync.why}` : effect} />;
   switch (sync.state) {
     case 'starting':
-      return { label, tone: 'plan', title: 'Starting', detail: 'Answers wait for the first copy' };
+      return { label, tone: 'plan', title: 'Starting', detail: 'Responses wait for the first copy' };
     case 'suspended':
       return { label, tone: 'warn', title: 'Suspended', detail: because('a failover can lose acknowledged writes') };
     case 'silent':
-      return { label, tone: 'bad', title: 'Silent', detail: because('clients get no answer after a write') };
+      return { label, tone: 'bad', title: 'Silent', detail: because('clients get no response after a write') };
     case 'active': {
       const { copy, waitingMs, roundsPerMinute, delayMs } = sync;
-      if (waitingMs) return { label, tone: 'warn', title: 'Slow', detail: `An answer has waited ${span(waitingMs)}` };
-      const detail = roundsPerMinute ? `Adds about ${delayMs} ms to a write` : 'No answer waited in the last minute';
+      if (waitingMs) return { label, tone: 'warn', title: 'Slow', detail: `A response has waited ${span(waitingMs)}` };
+      const detail = roundsPerMinute ? `Adds about ${delayMs} ms to a write` : 'No response waited in the last minute';
       return { label, tone: 'ok', title: `Active on ${copy ?? 'another node'}`, detail };
     }
   }
@@ -90,7 +90,7 @@ function backupAnswer({ status }: Grain): Answer {
 function budgetAnswer(grain: Grain): Answer {
   const [label, { downtime }] = ['Downtime budget', grain.status];
   if (!isLive.value) return { label, tone: 'dim', title: 'Unknown', detail: 'An outage may be in progress' };
-  if (!downtime) return { label, tone: 'dim', title: 'No record', detail: 'It begins when the grain first answers' };
+  if (!downtime) return { label, tone: 'dim', title: 'No record', detail: 'It begins when the grain first responds' };
   const used = span(downtime.usedMs);
   if (downtime.budgetMs == null) {
     return { label, tone: 'dim', title: 'None', detail: `Down for ${used} in ${budgetMonth()}` };

@@ -106,7 +106,7 @@ export function Log({ kind, name }: { kind: 'grains' | 'nodes'; name: string }) 
         <div class="aside"><Command text={scrapctl(kind === 'nodes' && 'node', 'logs', name, '--follow')} /></div>
       </header>
       {problem && <ProblemNote problem={problem} />}
-      {missing && <p class="remark warn">The lines on {missing} are missing, because there is no answer.</p>}
+      {missing && <p class="remark warn">The lines on {missing} are missing, because there is no response.</p>}
       <div class="log full" ref={box} onScroll={onScroll} tabIndex={0} role="region" aria-label="Log">
         {shown && <Lines lines={shown} />}
         {shown?.length === 0 && <p class="dim">{filter ? 'No line matches.' : 'No output yet.'}</p>}

@@ -29,7 +29,8 @@ function toneOf({ check, problem, grain }: Route, isCurrent: boolean): Tone {
 }
 
 function answerOf({ at, error, status }: Schemas['RouteCheck']): string {
-  return `${error ? 'No answer' : `Answered ${status ?? 'with TLS'},`} ${ago(at)}`;
+  const response = status === 401 ? 'Asked for a sign-in' : `Responded with ${status ?? 'TLS'}`;
+  return `${error ? 'No response' : `${response},`} ${ago(at)}`;
 }
 
 function certificateOf({ certificate, ordered, nextOrder, noCertificateSince }: Schemas['RouteCheck']) {

@@ -60,7 +60,7 @@ function Snapshots({ grain }: { grain: Grain }) {
         {({ snapshots, unanswered }) => (
           <>
             {!!unanswered?.length && (
-              <p class="remark warn">No answer from {unanswered.join(', ')}: there may be more.</p>
+              <p class="remark warn">No response from {unanswered.join(', ')}: there may be more.</p>
             )}
             <Table rows={snapshots.filter((it) => !onlyNamed.value || it.purpose !== 'automatic').reverse()}
               id={(it) => it.guid} pageRows={10} empty="There are no such snapshots." columns={[

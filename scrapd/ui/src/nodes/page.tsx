@@ -44,7 +44,7 @@ function Actions({ node: { metadata: { name }, spec, status } }: { node: Node })
   );
 }
 
-const FENCED = 'it does not answer, so its grains may start elsewhere. Check its power and its cable';
+const FENCED = 'it does not respond, so its grains may start elsewhere. Check its power and its cable';
 
 function Devices({ rows }: { rows: Schemas['NodeDeviceView'][] }) {
   const users = ({ refused, grains: names }: Schemas['NodeDeviceView']) => {
@@ -121,7 +121,7 @@ function Content({ node }: { node: Node }) {
   const facts = (
     <>
       <span>Role {status.role}, {status.raft}</span>
-      {status.state !== 'online' && status.silentMs != null && <span>Last answer {span(status.silentMs)} ago</span>}
+      {status.state !== 'online' && status.silentMs != null && <span>Last response {span(status.silentMs)} ago</span>}
       {status.off && <span>Confirmed off</span>}
       {status.draining && <span>Drained</span>}
       {spec.cordoned && <span>Cordoned</span>}

@@ -4,7 +4,7 @@ import type { Tone } from '../parts/icon';
 import { span } from '../text/format';
 
 export const OUTCOMES: Record<Schemas['ForecastOutcome'], string> = {
-  starts: 'would return', waits: 'would wait', down: 'would be down', stops: 'would stop', silent: 'would not answer',
+  starts: 'would return', waits: 'would wait', down: 'would be down', stops: 'would stop', silent: 'would not respond',
 };
 
 export function failureId({ zone, nodes }: Failure): string {

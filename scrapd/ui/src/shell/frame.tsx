@@ -69,7 +69,7 @@ function MissingNodes() {
 function Outdated() {
   const { kind, stateAt } = connection.value;
   const node = info.value ? `Node ${info.value.node}` : 'The node';
-  const fault = kind === 'no-leader' ? 'has no contact with a leader' : 'does not answer';
+  const fault = kind === 'no-leader' ? 'has no contact with a leader' : 'does not respond';
   return (
     <div class="note bad">
       <Mark tone="bad" />
