@@ -1,7 +1,7 @@
 // Edits of an application's files. The cluster stores the application, but no node of a demo can start it.
 import assert from 'node:assert/strict';
 import type { Response } from 'playwright-core';
-import type { Operation, Source } from '../src/api/types';
+import type { Operation, Source, SourceEdit } from '../src/api/types';
 import {
   answer, card, checkAccessibility, click, dialog, EARLY_LOG, field, HOSTILE, leaveReplaced, open, page, scenario, see,
 } from './browser';
@@ -43,9 +43,27 @@ async function pasteProject(): Promise<void> {
   await click('Review');
 }
 
+async function paste(label: string, text: string): Promise<void> {
+  await page.context().grantPermissions(['clipboard-write']);
+  await page.evaluate((text) => navigator.clipboard.writeText(text), text);
+  await field(label).clear();
+  await field(label).press('Control+V');
+}
+
+/** Opens the review and cancels it. Returns the values of its request, and its text. */
+async function previewEdit(): Promise<{ values: unknown[]; text: string }> {
+  const sent = page.waitForRequest((it) => it.postData()?.includes('"variables"') ?? false);
+  await click('Review');
+  const { variables = [] } = (await sent).postDataJSON() as SourceEdit;
+  const text = await dialog().innerText();
+  await click('Cancel', dialog());
+  return { values: variables.map((it) => it.value), text };
+}
+
 async function assertNothingShown(): Promise<void> {
-  const typed = await page.locator('textarea, input:not([type=password])')
-    .evaluateAll((all) => all.map((it) => (it as HTMLInputElement).value));
+  const typed = await page.locator('textarea, input').evaluateAll((all) => all
+    .filter((it) => getComputedStyle(it).getPropertyValue('-webkit-text-security') === 'none')
+    .map((it) => (it as HTMLInputElement).value));
   const stored = await page.evaluate(() => JSON.stringify([localStorage, sessionStorage]));
   assert.doesNotMatch([await page.content(), stored, ...typed].join(), new RegExp(HIDDEN));
 }
@@ -85,7 +103,6 @@ scenario('hidden_values_are_replaced_and_never_shown', async () => {
   await open('grains/blog/compose');
   await assertNothingShown();
   await click('Replace PASSWORD');
-  assert.equal(await field('New value of PASSWORD').getAttribute('autocomplete'), 'new-password');
   await field('New value of PASSWORD').fill(`${HIDDEN}-5 '$x" #`);
   await click('Replace TZ');
   await field('New value of TZ').fill('Europe/Rome');
@@ -164,6 +181,22 @@ scenario('draft_stays_after_a_failed_operation', async () => {
   assert.equal(await field('New value of TOKEN').inputValue(), 'wrong');
   await click('Discard my edits');
 }, /status of 409 .*blog\/logs/);
+
+scenario('value_keeps_its_lines_and_gets_no_unseen_line_break', async () => {
+  const key = '-----BEGIN KEY-----\nYWJj\n-----END KEY-----\n';
+  await click('Replace PASSWORD');
+  for (const [pasted, sent] of [[key, key], [' pass word \n', ' pass word '], ['word\r\n', 'word']] as const) {
+    await paste('New value of PASSWORD', pasted);
+    await page.keyboard.press('Enter');
+    await field('New variable').fill('KEY');
+    await paste('Value', pasted);
+    await page.keyboard.press('Enter');
+    assert.deepEqual((await previewEdit()).values, [sent, sent]);
+  }
+  await field('New value of PASSWORD').press('Shift+Enter');
+  await see('The value has 1 line, with a line break at the end');
+  await click('Discard my edits');
+});
 
 scenario('tab_warns_about_other_changes_and_git', async () => {
   const blog = await grain('blog');

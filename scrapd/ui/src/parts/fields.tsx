@@ -16,13 +16,11 @@ interface TextProps extends FieldProps<string> {
   /** Number of lines of a field with several lines. */
   rows?: number;
   type?: 'password';
-  /** Browsers ignore `off` for a password, and fill in a stored one unless it is `new-password`. */
-  autocomplete?: 'new-password';
 }
 
 type Link = { id: string; 'aria-describedby'?: string };
 
-function Field(
+export function Field(
   { label, help, children }: { label: string; help?: string; children: (link: Link) => ComponentChildren },
 ) {
   const id = useId();

@@ -6,6 +6,7 @@ import type { Source } from '../api/types';
 import { onSubmit, SelectField, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { type Draft, isSame, type Variable, withVariable } from './draft';
+import { ValueField } from './value';
 
 export interface EditProps {
   source: Source;
@@ -61,7 +62,7 @@ function NewVariable({ files, onAdd }: { files: string[]; onAdd: (variable: Vari
         <div class="row">
           <TextField label="New variable" value={name} required pattern=" *[A-Za-z_][A-Za-z0-9_.\-]* *"
             help="A service gets it through ${NAME} or env_file in the compose file" />
-          <TextField label="Value" value={value} type="password" autocomplete="new-password" />
+          <ValueField label="Value" value={value} isMasked />
           {files.length > 1 && <SelectField label="File" value={file} choices={files} />}
         </div>
       </div>
@@ -78,11 +79,10 @@ export function Variables({ source, draft, onChange }: EditProps) {
     const onEdit = (value?: string | null) => onChange(withVariable(draft, { file, name, value }));
     const place = file !== '.env' && <>, {file ? <>in <bdi>{file}</bdi></> : 'from the environment'}</>;
     const detail = isNew ? 'New' : shown ? <bdi class="value">{shown}</bdi> : shown === '' ? 'Empty' : 'Hidden';
-    const kind = isNew || shown == null ? { type: 'password', autocomplete: 'new-password' } as const : {};
     return (
       <Entry key={`${file} ${name}`} {...{ name, value, isNew, onEdit }} initial={shown ?? ''}
         detail={<>{detail}{place}</>}>
-        <TextField label={`New value of ${name}`} {...kind} value={{
+        <ValueField label={`New value of ${name}`} isMasked={isNew || shown == null} value={{
           get value() { return value ?? ''; },
           set value(typed) { onEdit(typed); },
         }} />
