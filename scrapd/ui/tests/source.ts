@@ -198,6 +198,18 @@ scenario('value_keeps_its_lines_and_gets_no_unseen_line_break', async () => {
   await click('Discard my edits');
 });
 
+scenario('typed_variable_is_reviewed_without_its_button', async () => {
+  await field('Value').fill('typed');
+  await click('Review');
+  await see('has a value, but no name');
+  await field('New variable').fill('TYPED');
+  const { values, text } = await previewEdit();
+  assert.deepEqual(values, ['typed']);
+  assert.match(text, /Add variable TYPED/);
+  await click('Discard my edits');
+  assert.equal(await field('Value').inputValue(), '');
+});
+
 scenario('tab_warns_about_other_changes_and_git', async () => {
   const blog = await grain('blog');
   blog.metadata.annotations = { 'git-definition': 'a b' };

@@ -8,13 +8,15 @@ export type Variable = NonNullable<SourceEdit['variables']>[number];
 export interface Draft {
   files: Map<string, string | null>;
   variables: Variable[];
+  /** The content of the form for a new variable. */
+  typed: Variable & { value: string };
   /** The stored text of each file at its first edit. */
   base: Map<string, string | undefined>;
   /** Whether it was applied, and its operation has failed. */
   hasFailed?: boolean;
 }
 
-const EMPTY: Draft = { files: new Map(), variables: [], base: new Map() };
+const EMPTY: Draft = { files: new Map(), variables: [], typed: { file: '.env', name: '', value: '' }, base: new Map() };
 
 /** The drafts by the id of their grain. They stay while the user visits other screens, such as the log. */
 const drafts = signal(new Map<string, Draft>());
@@ -27,8 +29,8 @@ export function setDraft(id: string, draft = EMPTY): void {
   drafts.value = new Map(drafts.value).set(id, draft);
 }
 
-export function isEmpty({ files, variables }: Draft): boolean {
-  return files.size + variables.length === 0;
+export function isEmpty({ files, variables, typed }: Draft): boolean {
+  return files.size + variables.length === 0 && !typed.name.trim() && !typed.value;
 }
 
 /** Removes a draft that was applied. It comes back if the change fails, unless the user has begun another one. */
@@ -60,6 +62,13 @@ export function withVariable(draft: Draft, edit: Variable): Draft {
   const all = draft.variables.some((it) => isSame(it, edit)) ? draft.variables : [...draft.variables, edit];
   const variables = all.map((it) => (isSame(it, edit) ? edit : it)).filter((it) => it.value !== undefined);
   return { ...draft, variables };
+}
+
+/** Returns the draft with the variable of the form, if it has a name. */
+export function withTyped(draft: Draft): Draft {
+  const name = draft.typed.name.trim();
+  if (!name) return draft;
+  return { ...withVariable(draft, { ...draft.typed, name }), typed: { ...draft.typed, name: '', value: '' } };
 }
 
 /** Returns the files that another client has changed since the user began to edit them. */

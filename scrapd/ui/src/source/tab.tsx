@@ -12,7 +12,9 @@ import { Mark, type Tone } from '../parts/icon';
 import { Card, Check, Loaded } from '../parts/layout';
 import { ProblemNote, Sentence } from '../parts/text';
 import { ago } from '../text/format';
-import { conflictsOf, type Draft, draftOf, editOf, isEmpty, setDraft, settle, textOf, withFile } from './draft';
+import {
+  conflictsOf, type Draft, draftOf, editOf, isEmpty, setDraft, settle, textOf, withFile, withTyped,
+} from './draft';
 import { Edits, FOLLOWS_GIT, followsGit, OUTDATED, readSource, reviewEdit } from './review';
 import { type EditProps, Entry, Variables } from './variables';
 
@@ -132,7 +134,7 @@ function reviewUndo(grain: Grain, source: Source): Promise<void> {
 function Editor({ grain, source }: { grain: Grain; source: Source }) {
   const id = grain.metadata.id ?? '';
   const [draft, problem, isBusy] = [draftOf(id), useSignal<ShownProblem>(), useSignal(false)];
-  const edit = editOf(draft, source);
+  const edit = editOf(withTyped(draft), source);
   const isEdited = !isEmpty(draft);
   const run = async (work: Promise<void>) => {
     isBusy.value = true;
@@ -141,10 +143,13 @@ function Editor({ grain, source }: { grain: Grain; source: Source }) {
     if (problem.value) revealProblem();
     if (problem.value?.status === 409) refreshAll();
   };
-  const review = () => reviewEdit(grain, source, edit, {
-    changes: <Edits source={source} edit={edit} />,
-    after: (applied) => void settle(id, draft, hasSucceeded(applied)),
-  });
+  const review = async () => {
+    if (withTyped(draft).typed.value) throw new Error('the new variable has a value, but no name');
+    await reviewEdit(grain, source, edit, {
+      changes: <Edits source={source} edit={edit} />,
+      after: (applied) => void settle(id, draft, hasSucceeded(applied)),
+    });
+  };
   const discard = () => {
     setDraft(id);
     problem.value = undefined;

@@ -1,11 +1,10 @@
 // Lists the variables of an application, and edits them one by one. The cluster returns no secret value.
-import { useSignal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import { useRef } from 'preact/hooks';
 import type { Source } from '../api/types';
 import { onSubmit, SelectField, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
-import { type Draft, isSame, type Variable, withVariable } from './draft';
+import { type Draft, isSame, type Variable, withTyped, withVariable } from './draft';
 import { ValueField } from './value';
 
 export interface EditProps {
@@ -50,14 +49,14 @@ export function Entry({ name, detail, value, isNew, initial = '', onEdit, childr
   );
 }
 
-function NewVariable({ files, onAdd }: { files: string[]; onAdd: (variable: Variable) => void }) {
-  const [name, value, file] = [useSignal(''), useSignal(''), useSignal('.env')];
-  const add = () => {
-    onAdd({ file: file.value, name: name.value.trim(), value: value.value });
-    name.value = value.value = '';
-  };
+function NewVariable({ files, draft, onChange }: Omit<EditProps, 'source'> & { files: string[] }) {
+  const bind = (key: keyof Variable) => ({
+    get value() { return draft.typed[key]; },
+    set value(text) { onChange({ ...draft, typed: { ...draft.typed, [key]: text } }); },
+  });
+  const [name, value, file] = [bind('name'), bind('value'), bind('file')];
   return (
-    <form onSubmit={onSubmit(add)}>
+    <form onSubmit={onSubmit(() => onChange(withTyped(draft)))}>
       <div class="fields">
         <div class="row">
           <TextField label="New variable" value={name} required pattern=" *[A-Za-z_][A-Za-z0-9_.\-]* *"
@@ -92,7 +91,7 @@ export function Variables({ source, draft, onChange }: EditProps) {
   return (
     <Card title="Variables" aside="Secret values are never shown">
       <ul class="entries">{source.variables.map((it) => show(it, false))}{added.map((it) => show(it, true))}</ul>
-      <NewVariable files={[...new Set(['.env', ...paths])]} onAdd={(it) => onChange(withVariable(draft, it))} />
+      <NewVariable files={[...new Set(['.env', ...paths])]} draft={draft} onChange={onChange} />
     </Card>
   );
 }
