@@ -3,9 +3,10 @@ import assert from 'node:assert/strict';
 import type { Response } from 'playwright-core';
 import type { Operation, Source, SourceEdit } from '../src/api/types';
 import {
-  answer, card, checkAccessibility, click, dialog, EARLY_LOG, field, HOSTILE, leaveReplaced, open, page, scenario, see,
+  answer, card, checkAccessibility, click, dialog, EARLY_LOG, field, HOSTILE, inNewPage, leaveReplaced, open, page,
+  scenario, see,
 } from './browser';
-import { grain, read, scrapctl } from './cluster';
+import { grain, read, scrapctl, startProxy } from './cluster';
 import { applyReviewed, digestOf, pretendContainers } from './containers';
 
 const COMPOSE = `# The blog
@@ -209,6 +210,24 @@ scenario('typed_variable_is_reviewed_without_its_button', async () => {
   await click('Discard my edits');
   assert.equal(await field('Value').inputValue(), '');
 });
+
+scenario('reload_asks_only_if_it_drops_a_draft', () => inNewPage(async () => {
+  const prompts: string[] = [];
+  page.removeAllListeners('dialog').on('dialog', (it) => {
+    prompts.push(it.type());
+    void it.accept();
+  });
+  await page.goto(await startProxy());
+  await see('Live, from');
+  await open('grains/blog/compose');
+  for (const next of ['Manifest', 'Discard my edits']) {
+    await click('Compose');
+    await click('Remove TOKEN');
+    await click(next);
+    await page.reload();
+    assert.deepEqual(prompts, ['beforeunload']);
+  }
+}));
 
 scenario('tab_warns_about_other_changes_and_git', async () => {
   const blog = await grain('blog');

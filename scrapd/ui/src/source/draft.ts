@@ -21,6 +21,10 @@ const EMPTY: Draft = { files: new Map(), variables: [], typed: { file: '.env', n
 /** The drafts by the id of their grain. They stay while the user visits other screens, such as the log. */
 const drafts = signal(new Map<string, Draft>());
 
+addEventListener('beforeunload', (event) => {
+  if (![...drafts.value.values()].every(isEmpty)) event.preventDefault();
+});
+
 export function draftOf(id: string): Draft {
   return drafts.value.get(id) ?? EMPTY;
 }
