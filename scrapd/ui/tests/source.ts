@@ -229,6 +229,18 @@ scenario('reload_asks_only_if_it_drops_a_draft', () => inNewPage(async () => {
   }
 }));
 
+scenario('review_names_the_new_variables_that_no_service_uses', async () => {
+  await field('New variable').fill('EXTRA');
+  await field('Value').fill('1');
+  await click('Add the variable');
+  assert.match((await previewEdit()).text, /No change in grain.*EXTRA changes no service. A compose file has to use/s);
+  await field('New variable').fill('USED');
+  await field('Value').fill('2');
+  await field('Content of compose.yaml').fill(COMPOSE.replace('$TOKEN', '$USED'));
+  assert.deepEqual((await previewEdit()).text.match(/\w+(?= changes no service)/g), ['EXTRA']);
+  await click('Discard my edits');
+});
+
 scenario('tab_warns_about_other_changes_and_git', async () => {
   const blog = await grain('blog');
   blog.metadata.annotations = { 'git-definition': 'a b' };

@@ -81,6 +81,20 @@ export function Edits({ source, edit }: { source: Source; edit: Edit }) {
   return <>{files}{variables}</>;
 }
 
+/** Returns a notice for each new variable without which the edit results in the same manifests. */
+async function unusedVariables(name: string, source: Source, edit: Edit, manifests: object[]): Promise<string[]> {
+  const { variables = [] } = edit;
+  const added = variables.filter((variable) => !source.variables.some((it) => isSame(it, variable)));
+  const notices = await Promise.all(added.map(async (variable) => {
+    const others = { ...edit, variables: variables.filter((it) => it !== variable) };
+    const without = await sendEdit(name, source, others, true).catch(() => undefined);
+    if (JSON.stringify(without?.manifests) !== JSON.stringify(manifests)) return [];
+    return `variable \`${variable.name}\` changes no service. A compose file has to use it, `
+      + `with \`\${${variable.name}}\` or \`env_file\``;
+  }));
+  return notices.flat();
+}
+
 /** Opens the dialog that applies an edit. Throws if the files have errors. */
 export async function reviewEdit(grain: Grain, source: Source, edit: Edit, review: Partial<Review>): Promise<void> {
   const { name } = grain.metadata;
@@ -93,7 +107,8 @@ export async function reviewEdit(grain: Grain, source: Source, edit: Edit, revie
   const merged = [...new Set([...composeFiles, ...Object.keys(edit.files ?? {}).filter(isOverride)])]
     .filter((it) => edit.files?.[it] !== null);
   const warnings = [...(source.current ? [] : [OUTDATED]), ...(followsGit(grain) ? [FOLLOWS_GIT] : [])];
-  const notices = [...warnings, ...prepared.notices.filter((it) => !known.includes(it))];
+  const unused = await unusedVariables(name, source, edit, prepared.manifests);
+  const notices = [...warnings, ...unused, ...prepared.notices.filter((it) => !known.includes(it))];
   let stored: unknown;
   await reviewPrepared({ ...prepared, notices }, {
     command: scrapctl('apply', merged.map((it) => ['-f', `${name}/${it}`])),
