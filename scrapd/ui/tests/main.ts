@@ -13,6 +13,7 @@ import './source';
 import './names';
 import './updates';
 import './settings';
+import './notifiers';
 import './access';
 import './volumes';
 import './disks';

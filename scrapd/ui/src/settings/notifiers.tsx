@@ -1,7 +1,7 @@
 // Lists, adds, tests and removes notifiers.
 import { useSignal } from '@preact/signals';
 import { Action, type Outcome } from '../actions/action';
-import { api, ApiError, body, problemOf, putSecret } from '../api/client';
+import { api, ApiError, body, named, newSecretName, problemOf, putSecret } from '../api/client';
 import { may } from '../api/roles';
 import type { Schemas } from '../api/types';
 import { grains } from '../live/lists';
@@ -17,6 +17,8 @@ import { ago, count } from '../text/format';
 
 type Notifier = Schemas['NotifierView'];
 type Severity = Schemas['Severity'];
+type Spec = Omit<Schemas['NotifierSpec'], 'secret'>;
+type Report = (progress: string) => void;
 type Service = Schemas['NotifierService'];
 
 const URL_FORMS: Record<Service, string> = {
@@ -50,15 +52,43 @@ function testFrom(node: string, name: string, index: number): Promise<Schemas['N
   return body(test).catch((error: unknown) => ({ node, error: problemOf(error).detail }));
 }
 
-async function testFromVoters(name: string, report: (progress: string) => void): Promise<Outcome> {
+async function testFromVoters(name: string, report: Report, failure = `not every voter can send to ${name}`) {
   report('Every voter sends a test message');
   const { voters, index } = await body(api.GET('/v1/cluster'));
   const results = await Promise.all(voters.map((node) => testFrom(node, name, index)));
   const errors = results.flatMap(({ node, error }) => (error ? { pointer: '', detail: `from ${node}: ${error}` } : []));
   // As an error, the result leaves the form open for a correction.
-  if (errors.length > 0) throw new ApiError({ status: 0, detail: `not every voter can send to ${name}`, errors });
+  if (errors.length > 0) throw new ApiError({ status: 0, detail: failure, errors });
   const show = (node: string) => <Check key={node} tone="ok" title={`Accepted from ${node}`} />;
   return { content: <ul class="checks">{voters.map(show)}</ul> };
+}
+
+async function save(name: string, spec: Spec, secret: string): Promise<void> {
+  await api.PUT('/v1/notifiers/{name}', {
+    params: { path: { name }, query: { force: true } },
+    body: { apiVersion: 'scrap/v1', kind: 'Notifier', metadata: { name }, spec: { ...spec, secret: secretOf(name) } },
+  });
+  await putSecret(secretOf(name), secret);
+}
+
+function acceptNotFound(error: unknown): void {
+  if (problemOf(error).code !== 'not-found') throw error;
+}
+
+async function remove(name: string, secret?: string): Promise<undefined> {
+  await api.DELETE('/v1/notifiers/{name}', { params: { path: { name }, query: { force: true } } });
+  if (secret) await api.DELETE('/v1/secrets/{name}', named(secret)).catch(acceptNotFound);
+}
+
+/** Tests new settings under a temporary name, because the old URL cannot be read and restored. */
+async function testReplacement(name: string, spec: Spec, secret: string, report: Report): Promise<Outcome> {
+  const temporary = newSecretName(`${name}-test`);
+  try {
+    await save(temporary, spec, secret);
+    return await testFromVoters(temporary, report, `the test has failed, so notifier ${name} is not replaced`);
+  } finally {
+    await remove(temporary, secretOf(temporary)).catch(acceptNotFound);
+  }
 }
 
 function AddNotifier({ existing }: { existing: string[] }) {
@@ -70,14 +100,13 @@ function AddNotifier({ existing }: { existing: string[] }) {
   const filters = hasMessages ? { severity: leastSeverity.value || undefined, grains: chosen.value } : {};
   const [headers, to] = isMail ? [[], linesIn(toText.value)] : [linesIn(headerText.value), []];
   const from = isMail ? fromText.value.trim() || undefined : undefined;
-  const run = async (report: (progress: string) => void) => {
-    const spec = { service: service.value, secret: secretOf(name.value), to, from, ...filters };
-    await api.PUT('/v1/notifiers/{name}', {
-      params: { path: { name: name.value }, query: { force: true } },
-      body: { apiVersion: 'scrap/v1', kind: 'Notifier', metadata: { name: name.value }, spec },
-    });
-    await putSecret(spec.secret, [url.value.trim(), ...headers].join('\n'));
-    return testFromVoters(name.value, report);
+  const run = async (report: Report) => {
+    const spec = { service: service.value, to, from, ...filters };
+    const secret = [url.value.trim(), ...headers].join('\n');
+    const exists = (await body(api.GET('/v1/notifiers'))).some((it) => it.metadata.name === name.value);
+    const tested = exists ? await testReplacement(name.value, spec, secret, report) : undefined;
+    await save(name.value, spec, secret);
+    return tested ?? testFromVoters(name.value, report);
   };
   const options = [
     headers.map((it) => ['--header', it]), to.map((it) => ['--to', it]), option('--from', from),
@@ -109,13 +138,6 @@ function AddNotifier({ existing }: { existing: string[] }) {
 
 function Buttons({ notifier: { metadata: { name }, spec: { secret } }, all }: { notifier: Notifier; all: Notifier[] }) {
   const ownsSecret = isSecretOf(name, secret) && all.filter((it) => it.spec.secret === secret).length === 1;
-  const remove = async () => {
-    await api.DELETE('/v1/notifiers/{name}', { params: { path: { name }, query: { force: true } } });
-    if (!ownsSecret) return undefined;
-    await api.DELETE('/v1/secrets/{name}', { params: { path: { name: secret } } }).catch((error: unknown) => {
-      if (problemOf(error).code !== 'not-found') throw error;
-    });
-  };
   const testDialog = (
     <Action title={`Test ${name}`} button="Send now" command={scrapctl('notify', 'test', name)}
       run={(report) => testFromVoters(name, report)}>
@@ -123,8 +145,8 @@ function Buttons({ notifier: { metadata: { name }, spec: { secret } }, all }: { 
     </Action>
   );
   const removeDialog = (
-    <Action title={`Remove the notifier ${name}`} button="Remove now" isDangerous run={remove}
-      command={scrapctl('notify', 'rm', name)}>
+    <Action title={`Remove the notifier ${name}`} button="Remove now" isDangerous
+      command={scrapctl('notify', 'rm', name)} run={() => remove(name, ownsSecret ? secret : undefined)}>
       <p>Messages that it has not delivered are dropped.</p>
     </Action>
   );
