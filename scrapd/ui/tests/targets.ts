@@ -50,9 +50,21 @@ scenario('target_that_does_not_work_is_not_saved', async () => {
   assert.deepEqual(await settingsOf('targets', 'policies'), before);
 });
 
-scenario('target_on_a_disk_is_that_of_the_command', async () => {
+scenario('target_on_the_own_disk_of_its_node_is_not_saved_without_consent', async () => {
+  const before = await settingsOf('targets', 'policies');
   await field('Name').fill('extra');
-  await field('Directory').fill(`${folder}/extra`);
+  // The consent for the first directory does not apply to the second one.
+  for (const directory of ['unmounted', 'extra']) {
+    await field('Directory').fill(`${folder}/${directory}`);
+    await click('Test and back up', dialog());
+    await see(/on node ben's own disk, so the target is not saved|is saved/, dialog());
+    assert.deepEqual(await settingsOf('targets', 'policies'), before);
+    await field("Keep the backups on the node's own disk").check();
+  }
+  await checkAccessibility();
+});
+
+scenario('target_on_a_disk_is_that_of_the_command', async () => {
   await compareWithCommand(/is saved, with [1-9] backups?.*on the same disk/s);
 });
 

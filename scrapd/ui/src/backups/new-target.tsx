@@ -7,7 +7,7 @@ import { pause } from '../api/streams';
 import type { Schemas, Target } from '../api/types';
 import { nodes } from '../live/lists';
 import { useResource } from '../live/resource';
-import { NameField, Segments, SelectField, TextField } from '../parts/fields';
+import { CheckField, NameField, Segments, SelectField, TextField } from '../parts/fields';
 import { Check } from '../parts/layout';
 import { Secret, Sentence } from '../parts/text';
 import { inSequence, option, scrapctl } from '../text/command';
@@ -49,16 +49,28 @@ async function untilIdle(name: string, report: Report): Promise<Target['status']
   }
 }
 
+class OwnDiskError extends ApiError {
+  constructor(node: string) {
+    super({
+      status: 0,
+      detail: `the directory is on node ${node}'s own disk, so the target is not saved`,
+      hint: 'its backups would be lost with that disk. Mount the USB disk, and test again. '
+        + 'The test has left a repository in the directory',
+    });
+  }
+}
+
 /** Creates a target and its repository. Removes the target again if this fails, so that the form can be corrected. */
-async function createTested(name: string, spec: Schemas['TargetSpec'], report: Report): Promise<void> {
+async function createTested(name: string, spec: Schemas['TargetSpec'], allowsOwnDisk: boolean, report: Report) {
   if ((await body(api.GET('/v1/targets'))).some((it) => it.metadata.name === name)) {
     throw new ApiError({ status: 0, detail: `target ${name} exists already`, hint: 'choose another name' });
   }
   report('Testing the target');
   await api.POST('/v1/apply', { body: [{ apiVersion: 'scrap/v1', kind: 'BackupTarget', metadata: { name }, spec }] });
-  const { failure } = await untilIdle(name, () => undefined);
-  if (!failure) return;
+  const { failure, notices = [] } = await untilIdle(name, () => undefined);
+  if (!failure && (allowsOwnDisk || notices.every((it) => it.code !== 'target-on-own-disk'))) return;
   await api.DELETE('/v1/targets/{name}', { params: { path: { name }, query: { force: true } } });
+  if (!failure) throw new OwnDiskError(spec.node ?? '');
   // The commands in the hint need the target.
   const hint = failure.error.hint?.split('. ').filter((it) => !it.includes('scrapctl')).join('. ');
   const errors = [{ pointer: '', detail: failure.error.what }];
@@ -112,11 +124,16 @@ export function NewTarget() {
       credentials && [option('--user', credentials.user), '--secret', secret],
     ),
   );
+  // The consent applies only to the directory about which the form has warned.
+  const [warned, keepsOwnDisk, location] = [useSignal(''), useSignal(false), `${node ?? ''}:${repository}`];
+  const isOnOwnDisk = warned.value === location;
   const run = async (report: Report) => {
+    const allowsOwnDisk = isOnOwnDisk && keepsOwnDisk.value;
     // ssh rejects a key without its final newline.
     if (!isDisk) await putSecret(secret, key.value.trim() + (isSftp ? '\n' : ''));
-    await createTested(name.value, { restic: { repository, credentials }, node, ssh }, report)
+    await createTested(name.value, { restic: { repository, credentials }, node, ssh }, allowsOwnDisk, report)
       .catch(async (error: unknown) => {
+        if (error instanceof OwnDiskError) [warned.value, keepsOwnDisk.value] = [location, false];
         if (!isDisk) await api.DELETE('/v1/secrets/{name}', named(secret)).catch(() => undefined);
         throw error;
       });
@@ -133,6 +150,7 @@ export function NewTarget() {
           help="The machine on which the disk is mounted" />
       )}
       <TextField {...placeField} value={place} required />
+      {isOnOwnDisk && <CheckField label="Keep the backups on the node's own disk" value={keepsOwnDisk} />}
       {isSftp && (
         <>
           <TextField label="Private key" value={key} rows={3} required
