@@ -245,13 +245,6 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(ADMIN, routes!(nodes::cordon))
         .add(ADMIN, routes!(nodes::uncordon))
         .add(OPERATOR, routes!(nodes::battery::power))
-        .add(OPERATOR, routes!(secrets::list))
-        .add(OPERATOR, routes!(secrets::put, secrets::delete))
-        .add(OPERATOR, routes!(secrets::diff))
-        .add(
-            OPERATOR,
-            routes!(manifests::source::get, manifests::source::put, manifests::source::edit),
-        )
         .add_kind::<kind::Policies>(VIEWER, ADMIN)
         .add_kind::<kind::Networks>(VIEWER, ADMIN)
         .add_kind::<kind::Notifiers>(VIEWER, ADMIN)
@@ -271,9 +264,16 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .merge(volume_routes())
 }
 
-/// Returns the endpoints for tokens, logins and the audit log that the leader handles.
+/// Returns the endpoints for secrets, tokens, logins and the audit log that the leader handles.
 fn access_routes() -> OpenApiRouter<Api> {
     GuardedRouter { router: OpenApiRouter::default(), led: true }
+        .add(OPERATOR, routes!(secrets::list))
+        .add(OPERATOR, routes!(secrets::put, secrets::delete))
+        .add(OPERATOR, routes!(secrets::diff))
+        .add(
+            OPERATOR,
+            routes!(manifests::source::get, manifests::source::put, manifests::source::edit),
+        )
         .add(ADMIN, routes!(access::tokens::list, access::tokens::create))
         .add(ADMIN, routes!(access::tokens::revoke))
         .add(ADMIN, routes!(browser::session::create_link))

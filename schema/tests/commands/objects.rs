@@ -47,20 +47,7 @@ pub(crate) fn of_people() -> Vec<Command> {
                 until: AT,
             },
         },
-        Command::AddDevice {
-            name: name("passkey-1"),
-            digest: String::new(),
-            grant: Grant { role: Role::Owner, grains: labels(), node: None, until: AT },
-            device: Box::new(Device {
-                name: "iPhone".to_owned(),
-                ancestors: vec![name("link-1")],
-                passkeys_until: AT,
-                passkey: Some(Passkey {
-                    host: "home.test".to_owned(),
-                    credential: "{}".to_owned(),
-                }),
-            }),
-        },
+        passkey(),
         Command::RecordTokenUse { name: name("passkey-1"), credential: Some("{}".to_owned()) },
         Command::RevokeToken { name: name("laptop") },
         Command::SignOut { name: name("link-1") },
@@ -90,6 +77,20 @@ pub(crate) fn of_people() -> Vec<Command> {
         Command::PurgeGrain { grain: GRAIN, if_index: Some(7) },
         Command::Apply { items, prune: Some(labels()), keep_until: AT, unchanged_after: Some(7) },
     ]
+}
+
+fn passkey() -> Command {
+    Command::AddDevice {
+        name: name("passkey-1"),
+        digest: String::new(),
+        grant: Grant { role: Role::Owner, grains: labels(), node: None, until: AT },
+        device: Box::new(Device {
+            name: "iPhone".to_owned(),
+            ancestors: vec![name("link-1")],
+            passkeys_until: AT,
+            passkey: Some(Passkey { host: "home.test".to_owned(), credential: "{}".to_owned() }),
+        }),
+    }
 }
 
 fn health(error: Option<&str>) -> Command {

@@ -27,7 +27,7 @@ pub(crate) struct UiArgs {
     /// Allow this device only to use the grains with the label `owner=USER`
     #[arg(long, value_name = "USER", requires = "link")]
     pub(crate) owner: Option<String>,
-    /// Name of this device in `token ls`; by default that of its browser
+    /// Name of this device in `token ls -o wide`; by default that of its browser
     #[arg(long, value_name = "NAME", requires = "link")]
     pub(crate) device: Option<String>,
     /// How long this device has access; by default it stays signed in for 30d, and can add a passkey for 10 years

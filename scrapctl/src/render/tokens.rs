@@ -12,8 +12,8 @@ const COLUMNS: &[Column] = &[
     Column::new("BY", "by"),
     Column::new("AGE", "created").align_right(),
     Column::new("UNTIL", "until"),
-    Column::new("DEVICE", "device"),
-    Column::new("LAST USE", "last_use"),
+    Column::new("DEVICE", "device").wide(),
+    Column::new("LAST USE", "last_use").wide(),
 ];
 
 /// Returns the grains to which a token is limited, or the machine that can join the cluster with it.
@@ -45,11 +45,8 @@ pub(crate) fn grid(tokens: &[TokenView], clock: &LocalClock, theme: Theme) -> Gr
             Cell::new(&token.by),
             Cell::raw(clock.age(token.created), token.created),
             Cell::raw(until, token.until).tone(if is_expired { Tone::Dim } else { Tone::Plain }),
-            Cell::new(token.device.as_deref().unwrap_or(theme.dash())),
-            match token.last_use {
-                Some(time) => Cell::raw(clock.format_time(time), time),
-                None => Cell::new(theme.dash()),
-            },
+            Cell::optional(token.device.as_ref(), theme),
+            Cell::time(token.last_use, clock, theme),
         ]
     };
     Grid::new(COLUMNS, tokens.iter().map(row).collect())

@@ -4,6 +4,7 @@ pub(super) mod audit;
 pub mod audit_buffer;
 pub(super) mod authentication;
 pub(super) mod authorization;
+pub(super) mod challenges;
 pub(super) mod forwarded_identity;
 pub(super) mod grants;
 pub(super) mod links;

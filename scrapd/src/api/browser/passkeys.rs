@@ -1,15 +1,10 @@
 //! Passkeys: WebAuthn credentials with which a browser gets a session. Each one is a token without a secret.
 //!
-//! **Invariant:** a passkey has the permissions of the session that has added it, and ends when that is revoked. Only
-//! the memory of the leader contains the challenges, so each is accepted at most once.
-
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+//! **Invariant:** a passkey has the permissions of the session that has added it, and ends when that is revoked.
 
 use axum::Json;
 use axum::http::StatusCode;
 use scrap_decide::state::cluster::{Cluster, TokenState};
-use scrap_host::os::clock;
 use scrap_schema::access::{Device, Grant, Passkey, Role};
 use scrap_schema::api::{
     ChallengeBody, ChallengeView, PasskeyBody, PasskeyResponse, TokenView, is_login,
@@ -17,60 +12,22 @@ use scrap_schema::api::{
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
-use scrap_schema::time::BootTime;
-use scrap_schema::unit::Span;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use webauthn_rs::prelude as webauthn;
 
+use crate::api::access::challenges::Ceremony;
 use crate::api::access::principal::{Principal, PrincipalSource};
 use crate::api::access::{authentication, tokens};
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::ApiRequest;
 use crate::api::request::state::{Api, json_response};
 
-const CHALLENGE_LIFETIME: Span = Span::from_secs(300);
-/// Maximum number of open challenges. A new one replaces the oldest.
-const CHALLENGES_MAX: usize = 1_000;
 /// Limit of a stored credential. One with a large RSA key has 2 KiB.
 const CREDENTIAL_MAX: usize = 8 << 10;
 /// The place of the flags in the data of an authenticator, and the flag of a passkey that can be synchronised.
 const FLAGS_OFFSET: usize = 32;
 const BACKUP_ELIGIBLE: u8 = 0x08;
-
-/// The open challenges by their id. Newer ids are greater.
-#[derive(Default)]
-pub(crate) struct Challenges(Mutex<BTreeMap<String, Challenge>>);
-
-struct Challenge {
-    host: String,
-    ceremony: Ceremony,
-    ends: BootTime,
-}
-
-enum Ceremony {
-    /// The session with this token adds a passkey.
-    Register(Name, webauthn::PasskeyRegistration),
-    SignIn(webauthn::DiscoverableAuthentication),
-}
-
-impl Challenges {
-    fn add(&self, host: String, ceremony: Ceremony) -> String {
-        let id = uuid::Uuid::now_v7().simple().to_string();
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.len() >= CHALLENGES_MAX {
-            open.pop_first();
-        }
-        let ends = clock::boot_time() + CHALLENGE_LIFETIME;
-        open.insert(id.clone(), Challenge { host, ceremony, ends });
-        id
-    }
-
-    fn take(&self, id: &str) -> Option<(String, Ceremony)> {
-        let challenge = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(id)?;
-        (challenge.ends > clock::boot_time()).then_some((challenge.host, challenge.ceremony))
-    }
-}
 
 fn relying_party(host: &str) -> ApiResult<webauthn::Webauthn> {
     let build = || {

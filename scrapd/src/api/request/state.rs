@@ -18,8 +18,8 @@ use serde::Serialize;
 use super::daemon::Daemon;
 use super::error::{ApiError, ApiResult};
 use super::forecast_cache::ForecastCache;
+use crate::api::access::challenges::Challenges;
 use crate::api::access::links::Links;
-use crate::api::browser::passkeys::Challenges;
 use crate::api::view::ViewInput;
 
 /// The state of every handler.

@@ -100,7 +100,7 @@ impl History {
             let grain = find_grain(cluster, name)?;
             let app = grain.spec.app.clone().ok_or_else(|| {
                 ApiError::new(Code::NotFound, format!("{} is no application", grain.title()))
-                    .hint(format!("change it with `scrapctl edit {}`", grain.name))
+                    .hint(format!("change it with `scrapctl edit grain {}`", grain.name))
             })?;
             let secret = grain.source_secrets().find(|it| cluster.secrets.contains_key(it));
             Ok::<_, ApiError>((view::grain_manifest(grain), app, secret))
@@ -167,7 +167,7 @@ impl History {
         let packed = packed.ok_or_else(|| {
             let detail = "the files of the project need more than 64 KiB, even if compressed";
             ApiError::new(Code::BadRequest, detail)
-                .hint("edit its files on your machine, and apply them with `scrapctl apply`")
+                .hint("edit its files on your machine, and apply them with `scrapctl apply -f compose.yaml`")
         })?;
         let command = secrets::put_command(api, &secret, &packed)?;
         api.propose_next(request, command).await??;
@@ -271,7 +271,8 @@ fn edited_project(history: &History, edit: &SourceEdit) -> ApiResult<Project> {
     {
         let file = edited.compose_files.first().cloned().unwrap_or_default();
         let message = format!("the files name the project {}, not {name}", project.name);
-        let hint = format!("write `name: {name}`, or rename it with `scrapctl rename`");
+        let hint =
+            format!("write `name: {name}`, or first run `scrapctl rename {name} {}`", project.name);
         return Err(refusal(vec![Remark::about(file, message, &hint)], None));
     }
     if let Ok(earlier) = source::translate(&shown.source, Some(&history.app)) {
