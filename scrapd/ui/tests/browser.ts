@@ -45,7 +45,11 @@ export async function newPage(options?: PageOptions): Promise<Page> {
   const it = await browser.newPage({ ...defaults, ...pageOptions, ...options });
   it.setDefaultTimeout(WAIT_LIMIT_MS);
   it.on('pageerror', (error) => errors.push(String(error)));
-  it.on('dialog', (alert) => errors.push(`a script has run: ${alert.message()}`));
+  it.on('dialog', (prompt) => {
+    // No application starts in a demo, so the draft of an edit returns, and the page asks before it drops it.
+    if (prompt.type() !== 'beforeunload') errors.push(`a script has run: ${prompt.message()}`);
+    void prompt.accept();
+  });
   it.on(
     'console', (message) => message.type() === 'error' && errors.push(`${message.text()} ${message.location().url}`),
   );

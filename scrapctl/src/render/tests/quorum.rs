@@ -198,6 +198,8 @@ fn quorum_report_shows_different_versions() {
             `pool` of volumes
             tunnels, a name for the dashboard, and placement by the subnets of nodes
             `severity` and `grains` of notifiers
+            passkeys, and the names and the last use of devices
+            editing compose projects in the dashboard
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }
