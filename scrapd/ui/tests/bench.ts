@@ -5,7 +5,7 @@ import { type BrowserContextOptions, chromium, type Page } from 'playwright-core
 
 const LOADS = 7;
 const [link = '', dashboards] = process.argv.slice(2);
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium' });
+const browser = await chromium.launch({ executablePath: 'tests/idle-chromium' });
 
 /** Opens the overview with an empty cache. Returns when it shows grains, with the time since the navigation began. */
 async function openOverview(url: string, options: BrowserContextOptions = {}): Promise<[Page, number]> {

@@ -18,30 +18,35 @@ use crate::{api, moves};
 
 const DASHBOARDS: usize = 10;
 /// A difference of 10 % needs many moves.
-const ROUNDS: usize = 20;
+const ROUNDS: usize = 10;
 /// Interval in which the age of the leases is read.
 const SAMPLE_EVERY: Duration = Duration::from_millis(170);
 
 pub(crate) async fn dashboard() -> anyhow::Result<()> {
-    let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
-    start_quiet_grains(&cluster).await?;
-    let book = cluster.create_guestbook("ada", 1).await?;
     println!("{QUIET_GRAINS} quiet grains and a guestbook");
-    compare(&cluster, &book).await?;
+    compare(false).await?;
     println!("with further grains that are stopped");
-    api::add_stopped_grains(&cluster).await?;
-    compare(&cluster, &book).await?;
-    cluster.end().await
+    compare(true).await
 }
 
-async fn compare(cluster: &LocalCluster, book: &Guestbook) -> anyhow::Result<()> {
-    println!("  no dashboard");
-    print_load(cluster, book).await?;
-    println!("  {DASHBOARDS} dashboards");
-    let mut browser = open_dashboards(cluster).await?;
-    print_load(cluster, book).await?;
-    // `wait` closes the input, which ends the script.
-    ensure!(browser.wait().await?.success(), "a dashboard has failed");
+/// Each measurement has a cluster of its own, because moves take longer as the guestbook grows.
+async fn compare(has_stopped_grains: bool) -> anyhow::Result<()> {
+    for dashboards in [0, DASHBOARDS] {
+        println!("  {dashboards} dashboards");
+        let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
+        start_quiet_grains(&cluster).await?;
+        let book = cluster.create_guestbook("ada", 1).await?;
+        if has_stopped_grains {
+            api::add_stopped_grains(&cluster).await?;
+        }
+        let browser = if dashboards > 0 { Some(open_dashboards(&cluster).await?) } else { None };
+        print_load(&cluster, &book).await?;
+        if let Some(mut browser) = browser {
+            // `wait` closes the input, which ends the script.
+            ensure!(browser.wait().await?.success(), "a dashboard has failed");
+        }
+        cluster.end().await?;
+    }
     Ok(())
 }
 
