@@ -105,7 +105,7 @@ scenario('page_shows_the_age_of_its_state_without_a_majority', async () => {
   await see(/last known state of .* old/);
   await see('The present state is unknown');
   await see(/^(was |unknown)/, app('wiki'));
-  await see(`Node ${victim} does not respond`, page.locator('.note.bad'));
+  await see(`Node ${victim} does not answer`, page.locator('.note.bad'));
   await see('unreachable', row(victim, card('Nodes')));
   assert.equal(await page.locator('.note.bad').count(), 1);
   assert.equal(await page.getByText('would return').count(), 0);
