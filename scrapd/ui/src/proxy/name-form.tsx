@@ -1,5 +1,6 @@
 // The form that gives an existing grain a host name, or changes or removes one.
-import { useSignal, useSignalEffect } from '@preact/signals';
+import { useSignal } from '@preact/signals';
+import { useLayoutEffect } from 'preact/hooks';
 import { api, ApiError, body, named, problemOf, type ShownProblem } from '../api/client';
 import { may } from '../api/roles';
 import type { Grain, GrainManifest, Source } from '../api/types';
@@ -79,10 +80,11 @@ function Fields({ grain, proxy, old }: { grain: Grain; proxy?: Grain; old?: Host
   const [host, service] = [useSignal(old?.host ?? suggestion), useSignal(first)];
   const [port, isPublic] = [useSignal(''), useSignal(old?.public ?? false)];
   const [problem, isBusy] = [useSignal<ShownProblem>(), useSignal(false)];
-  useSignalEffect(() => {
-    const kept = service.value === first ? old?.port : undefined;
-    port.value = `${kept ?? likelyPort(portsIn(service.value)) ?? ''}`;
-  });
+  // An ordinary effect runs a frame later, and could replace a port that was typed meanwhile.
+  useLayoutEffect(() => service.subscribe((chosen) => {
+    const kept = chosen === first ? old?.port : undefined;
+    port.value = `${kept ?? likelyPort(portsIn(chosen)) ?? ''}`;
+  }), []);
   const review = async (next?: HostName) => {
     isBusy.value = true;
     problem.value = await reviewName(name, proxy, old, next).then(() => undefined, problemOf);
