@@ -15,7 +15,7 @@ use crate::availability::OutageReport;
 use crate::fence::ConfirmedBy;
 use crate::id::{BootId, ClusterId, Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
 use crate::kind::ObjectSpec;
-use crate::node::{Addresses, ChildDatasets, NodeFacts, NodeRole, PowerSupply};
+use crate::node::{Addresses, ChildDatasets, NodeFacts, PowerSupply};
 use crate::operation::{OperationBlocker, Phase, Summary, Work};
 use crate::snapshot::{Guid, Snapshot, SnapshotName};
 use crate::spec::{Amounts, GrainSpec, Labels, NetworkSpec, NodeSpec, Policy};
@@ -27,6 +27,7 @@ mod backup;
 mod causes;
 mod items;
 mod needs;
+mod new_node;
 mod proposal;
 mod sync;
 mod text;
@@ -35,24 +36,10 @@ mod updates;
 pub use backup::{BackupCommand, CatalogChanges, JobResult, NewJob, SeriesRecord};
 pub use causes::{AssignCause, Crash, RestartTarget};
 pub use items::{ApplyItem, GrainDefinition};
+pub use new_node::NewNode;
 pub use proposal::{IdempotencyKey, Proposal};
 pub use sync::SyncStep;
 pub use updates::UpdateStep;
-
-/// A machine that becomes a node of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewNode {
-    /// Name of the node.
-    pub name: Name,
-    /// Role of the node.
-    pub role: NodeRole,
-    /// Labels of the node.
-    pub labels: Labels,
-    /// Addresses on which the node listens.
-    pub addresses: Addresses,
-    /// Facts about the machine.
-    pub facts: NodeFacts,
-}
 
 /// A change of the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
