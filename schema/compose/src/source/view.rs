@@ -13,6 +13,8 @@ const SETTINGS: &str = "TZ TIMEZONE LANG LANGUAGE LOCALE UID GID PUID PGID UMASK
 /// Parts of the names of variables and files that can contain a secret.
 const SECRETS: [&str; 9] =
     ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "SALT", "PRIVATE", "AUTH", "_PWD"];
+/// A shorter value of a variable can occur in a file by chance.
+const PASSWORD_MIN: usize = 8;
 
 fn names_a_secret(name: &str) -> bool {
     let name = name.to_uppercase();
@@ -34,13 +36,14 @@ pub(super) fn text_of(file: &SourceFile) -> Option<String> {
     decode_text(&super::bytes(file).ok()?).ok().filter(|text| !text.contains('\0'))
 }
 
-fn shown_text(path: &str, file: &SourceFile) -> Option<String> {
+fn shown_text(path: &str, file: &SourceFile, passwords: &[String]) -> Option<String> {
     let name = path.rsplit('/').next().unwrap_or_default();
     match file.role {
         FileRole::Secret | FileRole::Variables => None,
         FileRole::Compose => text_of(file),
         FileRole::Bound if names_a_secret(name) || name.split('.').any(|it| it == "env") => None,
-        FileRole::Bound => text_of(file).filter(|text| !has_private_key(text)),
+        FileRole::Bound => text_of(file)
+            .filter(|text| !has_private_key(text) && !passwords.iter().any(|it| text.contains(it))),
     }
 }
 
@@ -52,10 +55,13 @@ fn has_private_key(text: &str) -> bool {
 /// Returns the files of a project, beginning with its compose files.
 #[must_use]
 pub fn files(source: &ProjectSource) -> Vec<SourceFileView> {
+    let is_password = |it: &SourceVariable| names_a_secret(&it.name);
+    let values = assignments(source).into_iter().filter(is_password).filter_map(|it| it.value);
+    let passwords: Vec<_> = values.filter(|it| it.len() >= PASSWORD_MIN).collect();
     let view = |(path, file): (&String, &SourceFile)| SourceFileView {
         path: path.clone(),
         role: file.role,
-        text: shown_text(path, file),
+        text: shown_text(path, file, &passwords),
     };
     let mut files: Vec<_> = source.files.iter().map(view).collect();
     let position = |path: &String| source.compose_files.iter().position(|it| it == path);
@@ -66,11 +72,19 @@ pub fn files(source: &ProjectSource) -> Vec<SourceFileView> {
 /// Returns the variables of a project in the order of their files.
 #[must_use]
 pub fn variables(source: &ProjectSource) -> Vec<SourceVariable> {
+    let mut all = assignments(source);
+    for it in &mut all {
+        it.value.take_if(|value| !is_setting(&it.name, value));
+    }
+    all
+}
+
+fn assignments(source: &ProjectSource) -> Vec<SourceVariable> {
     let mut all: Vec<SourceVariable> = Vec::new();
     let mut add = |file: &str, name: &str, value: &str| {
         // The last assignment counts.
         all.retain(|it| (&*it.file, &*it.name) != (file, name));
-        let value = is_setting(name, value).then(|| value.to_owned());
+        let value = Some(value.to_owned());
         all.push(SourceVariable { file: file.to_owned(), name: name.to_owned(), value });
     };
     for (path, file) in source.files.iter().filter(|it| it.1.role == FileRole::Variables) {

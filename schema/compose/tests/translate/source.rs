@@ -110,6 +110,16 @@ fn secret_file_stays_hidden_when_an_edit_binds_it() {
 }
 
 #[test]
+fn bound_file_is_hidden_if_it_contains_a_password_of_a_variable() {
+    let compose = with("volumes: [./a.yml:/a.yml:ro, ./b.yml:/b.yml:ro]");
+    let variables = (".env", "DB_USER=postgres\nDB_PASSWORD=\"Zq81xk3m\"\nKEY=db\n");
+    let bound = [variables, ("a.yml", "db: postgres:Zq81xk3m@db"), ("b.yml", "db: postgres@db")];
+    let files = source::files(&accepted(run(compose, &bound)).source);
+    let shown = files.iter().filter(|it| it.text.is_some()).map(|it| it.path.as_str());
+    assert_eq!(Vec::from_iter(shown), ["compose.yaml", "b.yml"]);
+}
+
+#[test]
 fn changed_variable_keeps_the_other_lines() {
     for (before, value, after) in [
         ("# a\nA=1\nB=2\n", Some("3"), "# a\nA=3\nB=2\n"),
