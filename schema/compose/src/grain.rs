@@ -62,8 +62,9 @@ impl Project {
         own.ok().and_then(|mut it| it.pop()).map(settings) == Some(settings(present.clone()))
     }
 
-    /// Makes the grain lose the settings that an earlier `x-scrap` had and this one lacks. Otherwise it keeps them.
-    pub fn remove_settings_of(&mut self, earlier: &Self) {
+    /// Makes this project an edit of an earlier one. The grain loses the settings that the edit removes. It keeps its
+    /// own value of each label that the edit does not change, because labels decide who has access.
+    pub fn make_edit_of(&mut self, earlier: &Self) {
         // The rules are replaced anyway.
         for (key, before) in earlier.extension.iter().filter(|it| it.0 != "ingress") {
             // These have other keys, too.
@@ -76,6 +77,7 @@ impl Project {
                 {
                     now.entry(name).or_insert(Value::Null);
                 }
+                now.retain(|name, value| key != "labels" || before.get(name) != Some(value));
             }
         }
     }

@@ -22,7 +22,11 @@ async fn apply(lab: &Lab, mut manifests: Value) {
 }
 
 async fn create(lab: &Lab) {
-    let files = json!({".env": "TZ=UTC\nPASSWORD=hidden-1\n"});
+    create_with(lab, "TZ=UTC\nPASSWORD=hidden-1\n").await;
+}
+
+async fn create_with(lab: &Lab, variables: &str) {
+    let files = json!({".env": variables});
     let body = json!({"text": COMPOSE, "name": "site", "files": files}).to_string();
     let mut new = lab.post("/v1/apply/prepare", &body).await.ok(200).json();
     let path = format!("/v1/secrets/{}", new["secret"]["name"].as_str().unwrap());
@@ -119,6 +123,44 @@ async fn settings_of_an_edit_count_when_they_are_applied_and_end_with_its_undo()
     assert_eq!(text().await, edited);
     apply(&lab, manifests).await;
     assert_eq!((text().await, grain().await), (json!(COMPOSE), before));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edit_of_a_variable_does_not_return_access_to_an_earlier_owner() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let owned = format!("{COMPOSE}x-scrap: {{labels: {{owner: ana}}}}");
+    apply(&lab, edit(&lab, json!({"files": {"compose.yaml": owned}})).await).await;
+    let patch = json!({"metadata": {"labels": {"owner": "ben"}}}).to_string();
+    lab.send("PATCH", "/v1/grains/site?force=true", &[JSON], &patch).await.ok(200);
+    assert_eq!(edit(&lab, zone("CET")).await[0]["metadata"]["labels"], json!({"owner": "ben"}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grain_that_takes_a_name_does_not_get_the_projects_of_another() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    lab.send("DELETE", "/v1/secrets/compose-source-site", &[], "").await.ok(409);
+    lab.post("/v1/grains/site/rename", r#"{"name": "old"}"#).await.ok(200);
+    create_with(&lab, "TZ=CET\nPASSWORD=hidden-2\n").await;
+    let new = read(&lab).await;
+    assert_eq!((&new["variables"][0]["value"], &new["canUndo"]), (&json!("CET"), &json!(false)));
+    let old = lab.get("/v1/grains/old/source").await.ok(200).json();
+    assert_eq!((&old["variables"][0]["value"], &old["current"]), (&json!("UTC"), &json!(true)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn grain_with_a_new_id_and_the_same_services_keeps_its_projects() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let manifests = edit(&lab, zone("CET")).await;
+    apply(&lab, manifests.clone()).await;
+    lab.send("DELETE", "/v1/grains/site", &[], "").await.ok(200);
+    let mut recovered = manifests;
+    recovered[0]["metadata"] = json!({"name": "site"});
+    apply(&lab, recovered).await;
+    apply(&lab, edit(&lab, json!({"undo": true})).await).await;
+    assert_eq!(read(&lab).await["variables"][0]["value"], "UTC");
 }
 
 #[tokio::test(flavor = "multi_thread")]

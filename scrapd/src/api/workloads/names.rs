@@ -7,6 +7,7 @@ use scrap_schema::id::Name;
 
 use super::grains;
 use super::grains::actions::is_repeated;
+use super::manifests::source;
 use crate::api::cluster::nodes;
 use crate::api::request::error::ApiResult;
 use crate::api::request::input::{ApiRequest, Named};
@@ -23,7 +24,11 @@ pub(crate) async fn rename_grain(api: Api, Named(name): Named, request: ApiReque
     let (grain, from) = find_to_rename(&api, &request, &name, &to, |cluster, name| {
         find_grain_anywhere(cluster, name).map(|grain| (grain.id, grain.name.clone()))
     })?;
-    api.propose(&request, Command::RenameGrain { grain, from, to }).await?;
+    let command = Command::RenameGrain { grain, from: from.clone(), to: to.clone() };
+    api.propose(&request, command).await?;
+    if let Err(error) = source::follow_rename(&api, &request, grain, &from, &to).await {
+        tracing::warn!(?error, %from, "the compose project stays under the former name");
+    }
     grains::show_id(&api, grain)
 }
 

@@ -13,7 +13,7 @@ use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_schema::api::{PreparedView, ProjectSource, SourceEdit, SourceView, source_secret};
 use scrap_schema::feature::Feature;
-use scrap_schema::id::Name;
+use scrap_schema::id::{GrainId, Name};
 use scrap_schema::manifest::Manifest;
 use scrap_schema::problem::Code;
 use scrap_schema::spec::app::App;
@@ -39,6 +39,8 @@ const APPLY_AGAIN: &str =
 /// A project in the secret.
 #[derive(Clone, Serialize, Deserialize)]
 struct Stored {
+    /// An earlier grain can have had the same name.
+    grain: Option<GrainId>,
     revision: u64,
     by: String,
     at: Timestamp,
@@ -82,11 +84,14 @@ impl Present {
 
 /// An application with its projects.
 struct History {
+    grain: GrainId,
     manifest: Manifest,
     app: App,
     /// Newest first.
     projects: Vec<Stored>,
     present: Option<Present>,
+    /// The projects of earlier grains with this name, which the trash or a backup can still contain.
+    others: Vec<Stored>,
 }
 
 impl History {
@@ -96,20 +101,27 @@ impl History {
     }
 
     fn read_blocking(api: &Api, name: &str) -> ApiResult<Self> {
-        let (manifest, app, secret) = api.read(|cluster: &Cluster| {
+        let (grain, manifest, app, secret) = api.read(|cluster: &Cluster| {
             let grain = find_grain(cluster, name)?;
             let app = grain.spec.app.clone().ok_or_else(|| {
                 ApiError::new(Code::NotFound, format!("{} is no application", grain.title()))
                     .hint(format!("change it with `scrapctl edit grain {}`", grain.name))
             })?;
             let secret = grain.source_secrets().find(|it| cluster.secrets.contains_key(it));
-            Ok::<_, ApiError>((view::grain_manifest(grain), app, secret))
+            Ok::<_, ApiError>((grain.id, view::grain_manifest(grain), app, secret))
         })?;
         // A secret of a lost key counts as empty, so that the next `apply` replaces it.
         let packed = secret.and_then(|name| secrets::open(api, &name).ok());
         let json = packed.and_then(|it| zstd::bulk::decompress(&it, JSON_MAX).ok());
         let projects: Vec<Stored> =
             json.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
+        // A recovered grain has a new id, but the services of one of its projects.
+        let id = projects.iter().find(|it| it.grain == Some(grain));
+        let id =
+            id.or_else(|| projects.iter().find(|it| Present::of(0, it, &manifest, &app).is_some()));
+        let id = id.map(|it| it.grain);
+        let (projects, others): (Vec<_>, _) =
+            projects.into_iter().partition(|it| Some(it.grain) == id);
         let mut present: Option<Present> = None;
         for (position, stored) in projects.iter().enumerate() {
             // The name of each secret takes a slow hash.
@@ -120,7 +132,7 @@ impl History {
                 present = Some(other);
             }
         }
-        Ok(Self { manifest, app, projects, present })
+        Ok(Self { grain, manifest, app, projects, present, others })
     }
 
     fn position(&self) -> usize {
@@ -162,17 +174,38 @@ impl History {
         }
         self.projects.retain(|it| it.source != source);
         let (by, at) = (request.principal.who.clone(), clock::wall());
-        self.projects.insert(0, Stored { revision, by, at, source, edit, images: BTreeMap::new() });
+        let (grain, images) = (Some(self.grain), BTreeMap::new());
+        self.projects.insert(0, Stored { grain, revision, by, at, source, edit, images });
+        self.projects.iter_mut().for_each(|it| it.grain = grain);
+        self.projects.append(&mut self.others);
         let packed = tokio::task::spawn_blocking(move || pack(&self.projects)).await?;
         let packed = packed.ok_or_else(|| {
             let detail = "the files of the project need more than 64 KiB, even if compressed";
             ApiError::new(Code::BadRequest, detail)
-                .hint("edit its files on your machine, and apply them with `scrapctl apply -f compose.yaml`")
+                .hint("make them smaller, or keep them on your machine and edit them there")
         })?;
         let command = secrets::put_command(api, &secret, &packed)?;
         api.propose_next(request, command).await??;
         Ok(())
     }
+}
+
+/// Copies the projects of a renamed grain to the secret of its new name, because a new grain can take the old one.
+pub(crate) async fn follow_rename(
+    api: &Api,
+    request: &ApiRequest,
+    grain: GrainId,
+    from: &Name,
+    to: &Name,
+) -> ApiResult<()> {
+    // A grain in the trash can get the name of another one.
+    let is_free = api.read(|cluster| cluster.names.get(to).is_none_or(|it| *it == grain));
+    let packed = source_secret(from).and_then(|it| secrets::open(api, &it).ok());
+    if let Some((secret, packed)) = source_secret(to).zip(packed).filter(|_| is_free && from != to)
+    {
+        api.propose_next(request, secrets::put_command(api, &secret, &packed)?).await??;
+    }
+    Ok(())
 }
 
 /// Compresses as many of the projects as fit into a secret.
@@ -184,7 +217,7 @@ fn pack(projects: &[Stored]) -> Option<Vec<u8>> {
     })
 }
 
-/// Returns the compose project of an application, without secret values.
+/// Returns the compose project of an application. Variables and files that can contain secrets are hidden.
 #[utoipa::path(get, path = "/v1/grains/{name}/source", operation_id = "get_source", tag = "apply",
     responses((status = 200, description = "The project", body = SourceView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
@@ -276,7 +309,7 @@ fn edited_project(history: &History, edit: &SourceEdit) -> ApiResult<Project> {
         return Err(refusal(vec![Remark::about(file, message, &hint)], None));
     }
     if let Ok(earlier) = source::translate(&shown.source, Some(&history.app)) {
-        project.remove_settings_of(&earlier);
+        project.make_edit_of(&earlier);
         if edit.undo {
             project.notices.extend(describe_undo(&earlier, &project));
         }
@@ -300,8 +333,8 @@ fn choose_images(project: &mut Project, earlier: &Project, app: &App, previous: 
         } else if let Some(previous) = previous {
             service.image = previous.images.get(name).unwrap_or(&service.image).clone();
             let message =
-                format!("service {name} returns to {}, but its data do not", service.image);
-            let hint = "if the other image has converted them, undo the update instead";
+                format!("service {name} returns to {}, but its data does not", service.image);
+            let hint = "if the other image has converted the data, undo the update instead";
             project.notices.push(Remark::about(String::new(), message, hint));
         }
     }
