@@ -184,7 +184,7 @@ pub struct ClusterView {
     pub nodes_online: Option<u32>,
     /// Number of all nodes.
     pub nodes: u32,
-    /// Number of grains that answer. `null` if no leader is known here.
+    /// Number of grains that respond. `null` if no leader is known here.
     pub grains_running: Option<u32>,
     /// Number of grains that should run.
     pub grains_wanted: u32,
@@ -378,7 +378,7 @@ pub struct OrphanView {
     /// Nothing was written to the orphan after this moment.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub written_until: Option<Timestamp>,
-    /// The newest snapshot that it has in common with the present state of the grain.
+    /// The newest snapshot that it has in common with the current state of the grain.
     pub base: Option<Guid>,
     /// Approximate number of bytes that were written since `base`. Other orphans can contain the same data.
     pub newer: Bytes,

@@ -178,7 +178,7 @@ pub struct DowntimeView {
     pub since: Timestamp,
     /// Downtime so far, without stops on request.
     pub used_ms: u64,
-    /// Downtime that the present policy permits. Absent if it has no budget.
+    /// Downtime that the current policy permits. Absent if it has no budget.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub budget_ms: Option<u64>,
     /// The rest of the budget, at least 0.
@@ -201,13 +201,13 @@ impl DowntimeView {
     }
 }
 
-/// A time in which a grain did not answer.
+/// A period of downtime of a grain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OutageView {
-    /// The last time at which the grain is known to have answered.
+    /// The last time at which the grain is known to have responded.
     pub begin: Timestamp,
-    /// When it answered again. Absent while it is down.
+    /// When it responded again. Absent while it is down.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub end: Option<Timestamp>,
     /// The part of it that lies in the month.

@@ -191,7 +191,7 @@ pub struct RestoreTest {
     pub at: Timestamp,
     /// The backup that was restored.
     pub backup: Guid,
-    /// Time from the beginning of the restore until the copy answered.
+    /// Time from the beginning of the restore until the copy responded.
     pub duration_ms: u64,
     /// Whether the copy was started. A grain of the template `process` is not, because it cannot be isolated.
     pub started: bool,

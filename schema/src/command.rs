@@ -459,7 +459,7 @@ pub enum Command {
         name: Name,
         guid: Guid,
         size: Bytes,
-        /// Processor architecture, as `uname -m` prints it.
+        /// CPU architecture, as `uname -m` prints it.
         arch: String,
         /// Operating system: `linux`, `freebsd`.
         os: String,

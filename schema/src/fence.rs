@@ -20,11 +20,11 @@ const TIMEOUT: Span = Span::from_secs(20);
 const PROGRAM_MAX: usize = 64;
 
 /// How the power of an unresponsive node is cut.
-/// The folders of the programs, and their settings with passwords, are configured on the nodes that can run them.
+/// The directories of the programs, and their settings with passwords, are configured on the nodes that can run them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct FenceSpec {
-    /// Name of the program without a folder, such as `fence_ipmilan`.
+    /// Name of the program without a directory, such as `fence_ipmilan`.
     pub program: ProgramName,
     /// How the program is called.
     #[serde(default)]
@@ -54,11 +54,11 @@ pub enum FenceProtocol {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProgramName(String);
 
-as_text!(ProgramName, "The name of a program, without a folder.", "fence_ipmilan");
+as_text!(ProgramName, "The name of a program, without a directory.", "fence_ipmilan");
 
 /// Error for a text that is not the name of a program.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("`{}` is not the name of a program without a folder: use at most {PROGRAM_MAX} letters, digits, `-`, `_` and `.`, beginning with a letter or digit", .0.escape_debug())]
+#[error("`{}` is not the name of a program without a directory: use at most {PROGRAM_MAX} letters, digits, `-`, `_` and `.`, beginning with a letter or digit", .0.escape_debug())]
 pub struct InvalidProgramName(String);
 
 impl FromStr for ProgramName {

@@ -110,13 +110,13 @@ crate::text::display_as_serialized!(RuntimeKind);
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase", from = "WrittenFacts", into = "WrittenFacts")]
 pub struct NodeFacts {
-    /// Processor cores.
+    /// CPU cores.
     pub cpu: MilliCpu,
     /// Main memory.
     pub memory: Bytes,
     /// Size of the storage for datasets.
     pub disk: Bytes,
-    /// Processor architecture, as `uname -m` prints it.
+    /// CPU architecture, as `uname -m` prints it.
     pub arch: String,
     /// Operating system: `linux`, `freebsd`.
     pub os: String,
@@ -204,11 +204,11 @@ pub enum DatasetRole {
     Template,
 }
 
-/// Present resource usage of a node.
+/// Current resource usage of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeUsage {
-    /// Average processor usage since the previous measurement.
+    /// Average CPU usage since the previous measurement.
     pub cpu: MilliCpu,
     /// Memory that is not available for programs.
     pub memory: Bytes,
@@ -404,7 +404,7 @@ pub struct RunReport {
     pub health_error: Option<String>,
     /// Number of restarts because the program ended by itself.
     pub restarts: u32,
-    /// Average processor usage since the previous measurement.
+    /// Average CPU usage since the previous measurement.
     pub cpu: MilliCpu,
     /// Used memory.
     pub memory: Bytes,

@@ -274,7 +274,7 @@ pub struct Summary {
         deserialize_with = "crate::problem::optional_known_or_internal"
     )]
     pub code: Option<Code>,
-    /// Time in which the grain did not answer: from the order to stop it until it answered again.
+    /// Downtime of the grain: from the order to stop it until it responded again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub downtime_ms: Option<u64>,
     /// Upper limit of the data loss.
@@ -319,8 +319,8 @@ pub struct Loss {
     /// Absent without such a report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_known_bytes: Option<Bytes>,
-    /// Whether it is proven that no acknowledged write is lost. The window then contains only writes that no client
-    /// had an answer for, or that the grain had not made durable.
+    /// Whether it is proven that no acknowledged write is lost. The window then contains only writes that were not
+    /// acknowledged to a client, or that the grain had not made durable.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_acknowledged: bool,
 }

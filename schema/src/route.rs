@@ -18,10 +18,10 @@ pub struct RouteCheck {
     /// The HTTP status for the path `/`. Absent after an error, and for other protocols.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status: Option<u16>,
-    /// Why there was no answer.
+    /// Why there was no response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Since when all checks have found no answer, or one of the statuses 502 to 504.
+    /// Since when all checks have received no response, or one of the statuses 502 to 504.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failing_since: Option<Timestamp>,
     /// The last certificate that the proxy has presented, if it is for this name.
@@ -76,7 +76,7 @@ pub struct RouteView {
     pub port: u16,
     /// How the proxy connects to it.
     pub scheme: Scheme,
-    /// Whether the internet gets an answer.
+    /// Whether it is reachable from the internet.
     pub public: bool,
     /// The name of the login service in front of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

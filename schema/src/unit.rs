@@ -217,7 +217,7 @@ impl FromStr for Span {
     }
 }
 
-/// A number of processor cores with a resolution of one thousandth. Written `2`, `1.5`, `0.25`, without a unit.
+/// A number of CPU cores with a resolution of one thousandth. Written `2`, `1.5`, `0.25`, without a unit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, utoipa::ToSchema)]
 #[schema(value_type = f64, minimum = 0, example = 1.5)]
 pub struct MilliCpu(pub u64);

@@ -22,11 +22,11 @@ pub struct TargetView {
     pub metadata: MetadataView,
     /// Where the target is.
     pub spec: TargetSpec,
-    /// Present state.
+    /// Current state.
     pub status: TargetStatus,
 }
 
-/// Present state of a backup target.
+/// Current state of a backup target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TargetStatus {
@@ -177,7 +177,7 @@ pub struct BackupKeepBody {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct BackupRestoreBody {
-    /// Name of a new grain that gets the data. By default the grain of the backup gets them.
+    /// Name of a new grain that gets the data. By default the grain of the backup gets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Name>,
     /// Whether the new grain with this name is started.

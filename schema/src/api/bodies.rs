@@ -16,7 +16,7 @@ use crate::unit::{Bytes, Span};
 pub struct MigrateBody {
     /// Target node. The default is the best one.
     pub to: Option<Name>,
-    /// Accepts that datasets which an administrator has created below that of the grain stay on its present node.
+    /// Accepts that datasets which an administrator has created below that of the grain stay on its current node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leave_child_datasets: bool,
     /// Reports what would happen, and changes nothing.
@@ -72,7 +72,7 @@ pub struct RestoreBody {
 pub struct CloneBody {
     /// Name of the new grain.
     pub name: Name,
-    /// The snapshot, as for a restore. The default is the present state.
+    /// The snapshot, as for a restore. The default is the current state.
     #[serde(default)]
     pub snapshot: Option<String>,
     /// Environment variables to change in the new grain, such as its port. Its health checks use the new port, too.
@@ -145,7 +145,7 @@ pub struct ConfirmOffBody {
     pub dry_run: bool,
 }
 
-/// Response of `POST /v1/nodes/{name}/fence-test`: the device that controls the power of the node has answered.
+/// Response of `POST /v1/nodes/{name}/fence-test`: the device that controls the power of the node has responded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FenceTest {
@@ -170,7 +170,7 @@ pub struct DryRun {
     /// Upper limit of the data loss. If several grains start elsewhere, it applies to each of them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub loss: Option<Loss>,
-    /// Expected time in which the grain does not answer.
+    /// Expected downtime of the grain.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub expected_downtime_ms: Option<u64>,
     /// Why the action is not possible now.

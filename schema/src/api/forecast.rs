@@ -36,7 +36,7 @@ pub struct FailureView {
 pub struct GrainForecastView {
     /// Name of the grain.
     pub name: Name,
-    /// Its present node.
+    /// Its current node.
     pub node: Name,
     /// What happens to it.
     pub outcome: ForecastOutcome,
@@ -84,7 +84,7 @@ pub struct ForecastStart {
     pub loss_ms: u64,
     /// The same for a failure at this moment.
     pub loss_now_ms: u64,
-    /// Expected time from the failure until the grain answers.
+    /// Expected downtime, from the failure until the grain responds.
     pub answers_after_ms: u64,
     /// Whether a start of the grain was measured. If not, its duration comes in addition to `answersAfterMs`.
     pub is_measured: bool,

@@ -30,7 +30,7 @@ pub struct GrainView {
     pub metadata: MetadataView,
     /// Desired state.
     pub spec: GrainSpec,
-    /// Present state.
+    /// Current state.
     pub status: GrainStatus,
 }
 
@@ -83,7 +83,7 @@ pub enum GrainState {
     Trashed,
 }
 
-/// Present state of a grain.
+/// Current state of a grain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GrainStatus {
@@ -91,7 +91,7 @@ pub struct GrainStatus {
     pub state: GrainState,
     /// The owner: the only node that can run the grain.
     pub node: Option<Name>,
-    /// Target node of the present move.
+    /// Target node of the current move.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub moving_to: Option<Name>,
     /// Fencing token of the grain.
@@ -179,19 +179,19 @@ pub struct GrainStatus {
     /// The last restart by the node, for example after a power failure or the loss of its lease.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub last_node_restart: Option<NodeRestart>,
-    /// Why the limits of memory, processor time and processes do not apply to the running program.
+    /// Why the limits on memory, CPU time and processes do not apply to the running program.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub limits_error: Option<String>,
-    /// The present maintenance of the grain: failed health checks restart nothing.
+    /// The current maintenance of the grain: failed health checks restart nothing.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub maintenance: Option<MaintenanceView>,
-    /// The downtime in the present month. Absent until the grain has answered.
+    /// The downtime in the current month. Absent until the grain has responded.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub downtime: Option<crate::availability::DowntimeView>,
     /// For an application that was ever updated: its versions.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub updates: Option<super::UpdatesView>,
-    /// When the grain first answered after it was started on request or has moved. Restarts do not change it.
+    /// When the grain first responded after a requested start or a move. Restarts do not change it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub started: Option<Timestamp>,
     /// When the grain will be removed permanently.
@@ -253,7 +253,7 @@ pub struct CopyView {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GrainUsage {
-    /// Processor usage.
+    /// CPU usage.
     pub cpu: MilliCpu,
     /// Memory.
     pub memory: Bytes,

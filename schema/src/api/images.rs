@@ -87,7 +87,7 @@ pub struct PrunedView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpdatesView {
-    /// Whether the present version has not been healthy yet. Its ports are closed until it is.
+    /// Whether the current version has not been healthy yet. Its ports are closed until it is.
     pub on_trial: bool,
     /// The snapshot from before the last update, if it still exists. Its restore undoes the update.
     #[serde(default, skip_serializing_if = "Option::is_none")]

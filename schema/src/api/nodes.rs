@@ -22,7 +22,7 @@ pub struct NodeView {
     pub metadata: MetadataView,
     /// Desired state.
     pub spec: NodeSpec,
-    /// Present state.
+    /// Current state.
     pub status: NodeStatus,
 }
 
@@ -56,7 +56,7 @@ pub struct VolumePoolView {
     pub volumes: Vec<Name>,
 }
 
-/// Present state of a node.
+/// Current state of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {

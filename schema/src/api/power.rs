@@ -10,7 +10,7 @@ use crate::unit::Span;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PowerBody {
-    /// The present supply of the node.
+    /// The current supply of the node.
     pub supply: PowerSupply,
     /// How long the battery lasts from now, such as `20m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -22,9 +22,9 @@ pub struct QuorumView {
     pub leader: Option<Name>,
     /// Number of voters.
     pub voters: u32,
-    /// Number of voters that answer. `null` if no leader is known here.
+    /// Number of voters that are reachable. `null` if no leader is known here.
     pub answering: Option<u32>,
-    /// Number of voters that have to answer. With fewer, nothing can be changed.
+    /// Number of voters that must be reachable. With fewer, nothing can be changed.
     pub needed: u32,
     /// Whether a change of the voters is in progress.
     pub changing: bool,
@@ -55,7 +55,7 @@ pub struct MemberView {
     /// Number of log entries that the leader has and the node does not. Absent if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub behind: Option<u64>,
-    /// Effect of losing this node now. Absent if the node does not answer, or if the responding node is not the leader.
+    /// Effect of losing this node now. Absent if the node is unreachable, or if the responding node is not the leader.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub if_lost: Option<String>,
     /// Version of its daemon. Absent if the responding node runs version 0.1.0.

@@ -13,7 +13,7 @@ use crate::unit::Bytes;
 pub struct SnapshotsView {
     /// Snapshots, oldest first.
     pub snapshots: Vec<SnapshotView>,
-    /// Nodes that did not answer. A copy can have the same snapshots, and the node of the grain can have newer ones.
+    /// Nodes that did not respond. A copy can have the same snapshots, and the node of the grain can have newer ones.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub unanswered: Vec<Name>,
 }
@@ -56,13 +56,13 @@ pub enum SnapshotPurpose {
     Orphan,
 }
 
-/// `GET /v1/grains/{name}/files`: a folder in a snapshot.
+/// `GET /v1/grains/{name}/files`: a directory in a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FolderView {
     /// The snapshot.
     pub snapshot: Guid,
-    /// The entries of the folder, by name.
+    /// The entries of the directory, by name.
     pub files: Vec<FileView>,
     /// Whether there are more entries than this list contains.
     pub more: bool,

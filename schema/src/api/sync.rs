@@ -20,11 +20,11 @@ pub struct SyncView {
     /// Why no copy can be reached.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub why: Option<String>,
-    /// Number of transfers for which answers have waited in the last minute.
+    /// Number of transfers for which responses have waited in the last minute.
     pub rounds_per_minute: u32,
-    /// Median time that these transfers have added to an answer.
+    /// Median latency that these transfers have added to a response.
     pub delay_ms: u64,
-    /// For how long the oldest answer has waited, if this is longer than `replicate.timeout`.
+    /// How long the oldest response has waited, if this is longer than `replicate.timeout`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub waiting_ms: Option<u64>,
 }

@@ -22,11 +22,11 @@ pub struct NetworkView {
     pub metadata: MetadataView,
     /// Address pools.
     pub spec: NetworkSpec,
-    /// Present state.
+    /// Current state.
     pub status: NetworkStatus,
 }
 
-/// Present state of a network.
+/// Current state of a network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkStatus {
@@ -60,11 +60,11 @@ pub struct TemplateView {
     pub kind: String,
     /// Name and id.
     pub metadata: MetadataView,
-    /// Present state.
+    /// Current state.
     pub status: TemplateStatus,
 }
 
-/// Present state of a template.
+/// Current state of a template.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TemplateStatus {
@@ -72,7 +72,7 @@ pub struct TemplateStatus {
     pub guid: Guid,
     /// Used space.
     pub size: Bytes,
-    /// Processor architecture.
+    /// CPU architecture.
     pub arch: String,
     /// Operating system.
     pub os: String,
@@ -176,7 +176,7 @@ pub struct OrphanMount {
     pub id: String,
     /// The node that has the orphan.
     pub node: Name,
-    /// Read-only folder on this node.
+    /// Read-only directory on this node.
     pub path: String,
 }
 
@@ -184,10 +184,10 @@ pub struct OrphanMount {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct OrphanCopyBody {
-    /// The file or folder, as the grain sees it. By default all files.
+    /// The file or directory, as the grain sees it. By default all files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Names of files and folders to leave out. `*` stands for any characters.
+    /// Names of files and directories to leave out. `*` stands for any characters.
     pub exclude: Vec<String>,
     /// Also copy the files of the common state, which the grain has deleted or renamed since.
     pub all: bool,
@@ -199,7 +199,7 @@ pub struct OrphanCopyBody {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MissingFiles {
-    /// The paths that the grain has lacked. Those of folders end with `/`.
+    /// The paths that the grain has lacked. Those of directories end with `/`.
     pub copied: Vec<String>,
     /// The paths that are not copied, because the grain has another version.
     pub different: Vec<String>,

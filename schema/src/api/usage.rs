@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::time::Timestamp;
 
 /// Average usage in equal steps until now. The lists have the same length. `null`: nothing was measured in this step,
-/// or the node that measured it does not answer.
+/// or the node that measured it is unreachable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageView {
@@ -13,7 +13,7 @@ pub struct UsageView {
     pub start: Timestamp,
     /// Length of a step.
     pub step_ms: u64,
-    /// Processor usage in thousandths of a core.
+    /// CPU usage in thousandths of a core.
     pub cpu_millis: Vec<Option<u64>>,
     /// Used memory.
     pub memory_bytes: Vec<Option<u64>>,

@@ -20,7 +20,7 @@ pub struct VolumeView {
     pub metadata: MetadataView,
     /// Desired state.
     pub spec: VolumeSpec,
-    /// Present state. A volume has no program, so `stopped` means that its data are available.
+    /// Current state. A volume has no program, so `stopped` means that its data is available.
     pub status: GrainStatus,
 }
 

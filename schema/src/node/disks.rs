@@ -19,7 +19,7 @@ pub struct DiskFacts {
     pub serial: Option<String>,
     /// Its size.
     pub size: Option<Bytes>,
-    /// Whether the root file system or the data folder of `scrapd` is on it.
+    /// Whether the root file system or the data directory of `scrapd` is on it.
     pub is_system: bool,
     /// Whether the pool uses it without a layer such as LUKS or LVM.
     pub is_direct: bool,

@@ -49,7 +49,7 @@ pub struct App {
     /// one registry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_secret: Option<Name>,
-    /// The processor architecture on which the grain starts, as `uname -m` prints it. `scrapctl` chooses one if it is
+    /// The CPU architecture on which the grain starts, as `uname -m` prints it. `scrapctl` chooses one if it is
     /// missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
@@ -67,7 +67,7 @@ pub struct App {
     pub incoming: Option<Incoming>,
 }
 
-/// The first data of an application, while they are copied.
+/// The first data of an application, while it is copied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct Incoming {
@@ -107,7 +107,7 @@ pub struct NetworkAttachment {
     pub address: Option<Ipv4Addr>,
 }
 
-/// Whether an application may continue with its data on another processor architecture. All its images must have it.
+/// Whether an application may continue with its data on another CPU architecture. All its images must have it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct OtherArchitectures {
@@ -139,7 +139,7 @@ pub struct Service {
     /// The digest of the image that runs, such as `sha256:…`. `scrapctl` pulls the image and adds it if it is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
-    /// The processor architectures that this image has. `scrapctl` adds them with the digest.
+    /// The CPU architectures that this image has. `scrapctl` adds them with the digest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub architectures: Vec<String>,
     /// Replaces the entrypoint of the image, and removes its command.
@@ -348,7 +348,7 @@ pub struct ServiceProcess {
     /// Limit of its memory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
-    /// Limit of its processor time.
+    /// Limit on its CPU time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<MilliCpu>,
     /// Limit of the number of its processes.

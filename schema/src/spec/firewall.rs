@@ -132,7 +132,7 @@ pub struct Ingress {
     /// The name under which the proxy serves this port. It belongs to one grain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostName>,
-    /// Whether the name also answers to the internet. By default only the local network gets an answer.
+    /// Whether the name is also reachable from the internet. By default only the local network can reach it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub public: bool,
     /// How the proxy connects to the grain. The default is `http`.

@@ -22,7 +22,7 @@ pub struct Policy {
     /// Backups to storage outside of the cluster. By default none are made.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupPolicy>,
-    /// When applications get the present images of their tags. By default they never do by themselves.
+    /// When applications get the current images of their tags. By default they never do by themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub updates: Option<UpdateWindow>,
     /// The downtime budget of each grain. By default there is none.
@@ -40,7 +40,7 @@ impl Default for Policy {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Replicate {
-    /// With `sync`, the grain answers only when another node has what it has written.
+    /// With `sync`, the grain acknowledges a write only after another node has it.
     #[serde(skip_serializing_if = "ReplicationMode::is_async")]
     pub mode: ReplicationMode,
     /// With `mode: sync`: what the grain does while no copy can be reached. The default is `continue`.

@@ -6,7 +6,7 @@ use super::{Failover, Policy, Replicate};
 use crate::id::Name;
 use crate::unit::Span;
 
-/// When a client gets the answer to a write.
+/// When a write is acknowledged to the client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplicationMode {

@@ -7,7 +7,7 @@ use super::backup::DAY;
 use crate::time::Timestamp;
 use crate::unit::Span;
 
-/// When applications get the present images of their tags. The tags stay as they are.
+/// When applications get the current images of their tags. The tags stay as they are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct UpdateWindow {

@@ -84,10 +84,10 @@ pub struct VolumeMount {
     /// Whether the grain cannot change the files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// The user id that the owner of the top folder has in this grain. By default all ids are the same in all grains.
+    /// The user id that the owner of the top directory has in this grain. By default all grains have the same ids.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<u32>,
-    /// The group id that the group of the top folder has in this grain. The default is the number of `user`.
+    /// The group id that the group of the top directory has in this grain. The default is the number of `user`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<u32>,
 }

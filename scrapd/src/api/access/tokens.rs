@@ -197,7 +197,7 @@ pub(crate) async fn revoke(api: Api, Named(name): Named, request: ApiRequest) ->
     api.propose_and_confirm(&request, Command::RevokeToken { name }).await
 }
 
-/// Returns the certificates of the cluster's authority, which verify its nodes (PEM).
+/// Returns the certificates of the cluster CA, which verify the nodes (PEM).
 #[utoipa::path(get, path = "/v1/authority", tag = "tokens",
     responses((status = 200, description = "Certificates", body = String, content_type = "application/x-pem-file")))]
 pub(crate) async fn authority(api: Api, head: Head) -> ApiResult {

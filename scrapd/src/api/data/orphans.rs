@@ -122,7 +122,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
     Ok(GrainDefinition { name: body.name, labels, annotations, spec })
 }
 
-/// Makes an orphan the current data of its grain. The previous data are kept as an orphan.
+/// Makes an orphan the current data of its grain. The previous data is kept as an orphan.
 #[utoipa::path(post, path = "/v1/orphans/{id}/promote", tag = "orphans",
     request_body(content = PromoteBody, description = "May be left out"),
     responses(PlannedOrStarted))]

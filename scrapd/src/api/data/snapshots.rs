@@ -31,7 +31,7 @@ type NodeSnapshots = (NodeId, Option<Vec<SnapshotReport>>);
 
 /// Lists the snapshots from which a grain can be restored or cloned, including the automatic ones.
 ///
-/// While the node of the grain does not answer, these are the snapshots of its copies.
+/// While the grain's node is unreachable, these are the snapshots of its copies.
 #[utoipa::path(get, path = "/v1/grains/{name}/snapshots", tag = "grains",
     params(("snapshot" = Option<String>, Query, description = "Only the snapshot that this text selects: a name, a guid or the first digits of it, or a time")),
     responses((status = 200, description = "Oldest first", body = SnapshotsView)))]

@@ -13,7 +13,7 @@ use crate::api::request::state::{Api, find_grain};
 
 /// Lists the downtime of all grains in a month.
 #[utoipa::path(get, path = "/v1/availability", tag = "grains", operation_id = "list_availability",
-    params(("month" = Option<String>, Query, description = "A month in UTC, such as `2026-11`. The default is the present one")),
+    params(("month" = Option<String>, Query, description = "A month in UTC, such as `2026-11`. The default is the current one")),
     responses((status = 200, description = "Grains by name", body = [AvailabilityView])))]
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     let month = month(&head)?;
@@ -29,7 +29,7 @@ pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResul
 
 /// Returns the downtime and the outages of a grain in a month.
 #[utoipa::path(get, path = "/v1/grains/{name}/availability", tag = "grains", operation_id = "get_availability",
-    params(("month" = Option<String>, Query, description = "A month in UTC, such as `2026-11`. The default is the present one")),
+    params(("month" = Option<String>, Query, description = "A month in UTC, such as `2026-11`. The default is the current one")),
     responses((status = 200, description = "The outages and their sums", body = AvailabilityView)))]
 pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
     let month = month(&head)?;

@@ -12,7 +12,7 @@ use crate::api::request::input::Head;
 use crate::api::request::state::Api;
 use crate::grains::proxy::{local_addresses, traefik};
 
-/// Lists the host names, each with its certificate and the last answer through the proxy.
+/// Lists the host names, each with its certificate and the last response through the proxy.
 #[utoipa::path(get, path = "/v1/routes", tag = "grains", operation_id = "list_routes",
     responses((status = 200, description = "Routes by name", body = [RouteView])))]
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
@@ -27,11 +27,11 @@ pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResul
 
 /// Returns the routes for the HTTP provider of a Traefik outside of the cluster.
 ///
-/// Every node answers from its own state, also without a leader. The entry points must be `web` and `websecure`.
+/// Every node responds from its own state, also without a leader. The entry points must be `web` and `websecure`.
 #[utoipa::path(get, path = "/v1/integrations/traefik", tag = "cluster", operation_id = "traefik_routes",
     params(
         ("resolver" = Option<String>, Query, description = "The certificate resolver of that Traefik. By default the routes have none"),
-        ("local" = Option<String>, Query, description = "The networks that get an answer for names without `public`, separated by commas. The default is the network of this node"),
+        ("local" = Option<String>, Query, description = "The networks that can reach names without `public`, separated by commas. The default is the network of this node"),
     ),
     responses((status = 200, description = "The dynamic configuration of Traefik", body = Object)))]
 pub(crate) async fn traefik(api: Api, head: Head) -> ApiResult {

@@ -136,7 +136,7 @@ pub(crate) async fn save(
     Ok(queued_response(Downloaded::File(None), queue, closing))
 }
 
-/// Removes the images that no grain and no backup of a grain names, on all nodes that answer.
+/// Removes the images that no grain and no backup of a grain names, on all reachable nodes.
 #[utoipa::path(post, path = "/v1/images/prune", operation_id = "prune_images", tag = "images",
     responses((status = 200, description = "The result of each node", body = [PrunedView])))]
 pub(crate) async fn prune(api: Api, request: ApiRequest) -> ApiResult {

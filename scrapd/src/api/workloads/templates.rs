@@ -69,7 +69,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     params(
         ("name" = String, Query, description = "Name of the template"),
         ("description" = Option<String>, Query, description = "One line about it"),
-        ("arch" = Option<String>, Query, description = "Processor architecture as `uname -m` prints it, if the files do not show it; also selects one of several OCI images. By default that of the node"),
+        ("arch" = Option<String>, Query, description = "CPU architecture as `uname -m` prints it, if the files do not show it; also selects one of several OCI images. By default that of the node"),
     ),
     request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "A tar archive of a Linux or FreeBSD system, of an OCI image, or of a Bastille or iocage jail, optionally compressed with zstd, xz or gzip. It is streamed, so only the free space limits its size"),
     responses((status = 201, description = "The template", body = TemplateView)))]

@@ -43,7 +43,7 @@ pub struct OutageHistory {
 /// An outage, or a stop on request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outage {
-    /// The last time at which the grain is known to have answered.
+    /// The last time at which the grain is known to have responded.
     pub begin: Timestamp,
     /// When it answered again.
     pub end: Timestamp,

@@ -104,9 +104,9 @@ async fn locate(
     Ok(wanted)
 }
 
-/// Lists a folder in a backup.
+/// Lists a directory in a backup.
 #[utoipa::path(get, path = "/v1/backups/{id}/files", operation_id = "list_backup_files", tag = "backups",
-    params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
+    params(("path" = Option<String>, Query, description = "The directory; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
 pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
@@ -117,10 +117,10 @@ pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> Route
     Ok(api.json(FolderView { snapshot: wanted.id, files, more }))
 }
 
-/// Returns a file in a backup, or a folder as a tar archive. The response begins when the node has read all of it.
+/// Returns a file in a backup, or a directory as a tar archive. The response begins when the node has read all of it.
 #[utoipa::path(get, path = "/v1/backups/{id}/download", operation_id = "download_from_backup", tag = "backups",
     params(
-        ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
+        ("path" = Option<String>, Query, description = "The file or directory; by default the root of the grain"),
         ("archive" = Option<bool>, Query, description = "Return a file as a tar archive, too, with all its attributes"),
         ("link" = Option<bool>, Query, description = "The path is a symbolic link. Return it as a tar archive, instead of its target"),
     ),

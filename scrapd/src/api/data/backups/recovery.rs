@@ -27,7 +27,7 @@ pub(crate) async fn get_key(api: Api, request: ApiRequest) -> ApiResult {
 }
 
 /// Replaces the recovery key by that of an earlier cluster, so that this one can open its targets. Targets that were
-/// created with the present key cannot be opened any more.
+/// created with the current key cannot be opened any more.
 #[utoipa::path(put, path = "/v1/recovery-key", operation_id = "put_recovery_key", tag = "backups",
     request_body = RecoveryKeyBody,
     responses((status = 204, description = "It was replaced")))]

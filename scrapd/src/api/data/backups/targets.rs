@@ -44,7 +44,7 @@ pub(crate) async fn unlock(api: Api, Named(name): Named, request: ApiRequest) ->
     act(&api, &name, &request, |target| BackupCommand::Unlock { target }).await
 }
 
-/// Requests that all data on a target, or on its disk that is plugged in, are compared with their checksums.
+/// Requests that all data on a target, or on its disk that is plugged in, is compared with its checksums.
 #[utoipa::path(post, path = "/v1/targets/{name}/verify", operation_id = "verify_target", tag = "backups",
     params(("name" = String, Path, description = "Its name")),
     responses((status = 200, description = "The target, which is busy until `verifications` has the result", body = TargetView)))]

@@ -120,9 +120,9 @@ fn require_upgrade(api: &Api, node: NodeId) -> ApiResult<()> {
     Err(ApiError::new(Code::Unsupported, detail).hint(format!("upgrade it to {SINCE} or later")))
 }
 
-/// Lists a folder in an orphan.
+/// Lists a directory in an orphan.
 #[utoipa::path(get, path = "/v1/orphans/{id}/files", operation_id = "list_orphan_files", tag = "orphans",
-    params(("path" = Option<String>, Query, description = "The folder; by default the root of the grain")),
+    params(("path" = Option<String>, Query, description = "The directory; by default the root of the grain")),
     responses((status = 200, description = "Files by name", body = FolderView)))]
 pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
@@ -132,9 +132,9 @@ pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> Route
     Ok(wanted.api.json(FolderView { snapshot: wanted.orphan.head.guid, files, more }))
 }
 
-/// Returns a file of an orphan, or a folder as a tar archive.
+/// Returns a file of an orphan, or a directory as a tar archive.
 #[utoipa::path(get, path = "/v1/orphans/{id}/download", operation_id = "download_from_orphan", tag = "orphans",
-    params(("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain")),
+    params(("path" = Option<String>, Query, description = "The file or directory; by default the root of the grain")),
     responses((status = 200, description = "The same as for a snapshot", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn download(
     api: Api,
@@ -151,10 +151,10 @@ pub(crate) async fn download(
 }
 
 /// Returns a tar archive with the files that are new or changed since the last common snapshot with the grain, and with
-/// the folders above them. Files that were only renamed are left out.
+/// the directories above them. Files that were only renamed are left out.
 #[utoipa::path(get, path = "/v1/orphans/{id}/changes", operation_id = "download_orphan_changes", tag = "orphans",
     params(
-        ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
+        ("path" = Option<String>, Query, description = "The file or directory; by default the root of the grain"),
         ("exclude" = Option<String>, Query, description = "Names to leave out, separated by `/`. `*` stands for any characters"),
         ("all" = Option<bool>, Query, description = "Include the files of the common snapshot"),
         ("empty" = Option<bool>, Query, description = "Leave out the content of files"),

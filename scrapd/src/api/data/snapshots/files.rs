@@ -39,11 +39,11 @@ struct Wanted {
     path: String,
 }
 
-/// Lists a folder in a snapshot of a grain.
+/// Lists a directory in a snapshot of a grain.
 #[utoipa::path(get, path = "/v1/grains/{name}/files", tag = "grains",
     params(
         ("snapshot" = String, Query, description = "The snapshot, as for a restore"),
-        ("path" = Option<String>, Query, description = "The folder; by default the root of the grain"),
+        ("path" = Option<String>, Query, description = "The directory; by default the root of the grain"),
     ),
     responses((status = 200, description = "Files by name", body = FolderView)))]
 pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> RoutedResult {
@@ -65,13 +65,13 @@ pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> Rou
     Ok(api.json(FolderView { snapshot: *guid, files, more }))
 }
 
-/// Returns a file of a grain or of one of its snapshots, or a folder as a tar archive.
+/// Returns a file of a grain or of one of its snapshots, or a directory as a tar archive.
 #[utoipa::path(get, path = "/v1/grains/{name}/download", tag = "grains",
     params(
-        ("snapshot" = Option<String>, Query, description = "The snapshot, as for a restore; by default the present files of the running grain"),
-        ("path" = Option<String>, Query, description = "The file or folder; by default the root of the grain"),
+        ("snapshot" = Option<String>, Query, description = "The snapshot, as for a restore; by default the current files of the running grain"),
+        ("path" = Option<String>, Query, description = "The file or directory; by default the root of the grain"),
     ),
-    responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or a folder as `application/x-tar`. A client that accepts `application/vnd.scrap.file+tar` gets a file in an archive, with all attributes", body = String, content_type = "application/octet-stream")))]
+    responses((status = 200, description = "The content of a file with its permission bits, as in `application/octet-stream; mode=600`, or a directory as `application/x-tar`. A client that accepts `application/vnd.scrap.file+tar` gets a file in an archive, with all attributes", body = String, content_type = "application/octet-stream")))]
 pub(crate) async fn download(
     api: Api,
     Named(name): Named,

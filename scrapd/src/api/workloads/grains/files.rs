@@ -29,17 +29,17 @@ pub(crate) mod trees;
 use data_at_rest::DataAtRest;
 use program::CopyProgram;
 
-/// Copies a file or a folder into a running grain, into a volume, or into an ordinary program or an application that
-/// does not run.
+/// Copies a file or a directory into a running grain, into a volume, or into an ordinary program or an application
+/// that does not run.
 #[utoipa::path(post, path = "/v1/grains/{name}/upload", tag = "grains",
     params(
-        ("path" = String, Query, description = "The copy, or an existing folder that gets it. `/` is the root of the grain's files"),
-        ("basename" = Option<String>, Query, description = "Name of the copy if `path` is an existing folder"),
-        ("unpack" = Option<bool>, Query, description = "The body is a tar archive with the content of a folder"),
-        ("missing" = Option<bool>, Query, description = "With `unpack`: copy only the entries that the existing folder `path` lacks, and list them"),
+        ("path" = String, Query, description = "The copy, or an existing directory that gets it. `/` is the root of the grain's files"),
+        ("basename" = Option<String>, Query, description = "Name of the copy if `path` is an existing directory"),
+        ("unpack" = Option<bool>, Query, description = "The body is a tar archive with the content of a directory"),
+        ("missing" = Option<bool>, Query, description = "With `unpack`: copy only the entries that the existing directory `path` lacks, and list them"),
         ("dryRun" = Option<bool>, Query, description = "With `missing`: only list the entries"),
     ),
-    request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "The content, streamed. The type `application/octet-stream; mode=600` sets the permission bits of a file, or of a new folder"),
+    request_body(content = Vec<u8>, content_type = "application/octet-stream", description = "The content, streamed. The type `application/octet-stream; mode=600` sets the permission bits of a file, or of a new directory"),
     responses(
         (status = 200, description = "The result of a copy with `missing`", body = MissingFiles),
         (status = 204, description = "The copy is complete"),

@@ -35,7 +35,7 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(1);
         ("after" = Option<u64>, Query, description = "Only output of later epochs of the grain. `x-scrap-epoch` is the epoch of a response"),
         ("lastStart" = Option<bool>, Query, description = "Only output since the last requested start of the grain, also if this start has failed"),
     ),
-    responses((status = 200, description = "The text as it was written. `x-scrap-missing` names the nodes whose part of the log is missing, because they do not answer", body = String, content_type = "text/plain")))]
+    responses((status = 200, description = "The text as it was written. `x-scrap-missing` names the nodes whose part of the log is missing, because they are unreachable", body = String, content_type = "text/plain")))]
 pub(crate) async fn logs(
     api: Api,
     Named(name): Named,
