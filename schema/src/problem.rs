@@ -289,8 +289,8 @@ codes! {
     /// No majority of the voters is reachable. Nothing was changed.
     NoQuorum: "no-quorum", "The cluster has no majority", Unreachable,
         "Start enough voters for a majority. `scrapctl cluster --stale` lists them. Reads with `?stale=true` still work.";
-    /// The node is starting or stopping, or cannot reach the node that has to answer. Nothing was changed.
-    Unavailable: "unavailable", "The node cannot answer now", Unreachable,
+    /// The node is starting or stopping, or cannot reach the node that handles the request. Nothing was changed.
+    Unavailable: "unavailable", "The node is temporarily unavailable", Unreachable,
         "Repeat the request in a few seconds, or send it to another node.";
     /// The time limit of the request has expired. An operation that was accepted continues.
     Timeout: "timeout", "The time limit has expired", Timeout,

@@ -59,7 +59,7 @@ code_list! {
             GrainRestored: "A grain has the data of a snapshot or of a backup.",
             GrainUpdated: "A new version of an application is healthy, and its ports are open.",
             UpdateUndone: "A new version of an application has failed, and goes back with its data." => "scrapctl logs {}",
-            VersionRestored: "An application has other data, and runs the version that wrote them.",
+            VersionRestored: "An application has other data, and runs the version that wrote it.",
             GrainSuspended: "A power failure has stopped a grain.",
             GrainResumed: "A grain may run again after a power failure.",
             GrainTrashed: "A grain is in the trash.",
@@ -81,8 +81,8 @@ code_list! {
         Replication {
             CopiesChanged: "Other nodes keep the copies of a grain.",
             SyncActive: "Every acknowledged write of a grain is on its synchronous copy.",
-            SyncSuspended: "A grain answers without a synchronous copy." => "scrapctl info {}",
-            SyncSilent: "A grain does not answer, because it waits for a synchronous copy." => "scrapctl info {}",
+            SyncSuspended: "A grain acknowledges writes without a synchronous copy." => "scrapctl info {}",
+            SyncSilent: "A grain does not respond, because it waits for a synchronous copy." => "scrapctl info {}",
             DataNotCopied: "A grain has a dataset that SCRAP does not copy." => "scrapctl info {}",
             AllDataCopied: "It has no such dataset on a node any more.",
         }

@@ -25,7 +25,7 @@ pub(crate) enum TargetCommand {
     Info(TargetArgs),
     /// Wait until a target has no more work; for removable disks, until one is plugged in and can be unplugged
     Wait(TargetArgs),
-    /// Read all data on a target, and compare them with their checksums
+    /// Read all data on a target, and compare it with its checksums
     Verify(TargetArgs),
     /// Create the repository of a target again, after its disk was replaced or mounted late; keeps one that exists
     Init(TargetArgs),

@@ -11,7 +11,7 @@ use crate::programs::DEFAULT_DIR;
 #[derive(Debug, Parser)]
 #[command(name = "scrap-demo", version, max_term_width = 100)]
 pub(crate) struct DemoCli {
-    /// Folder for all files of the demo
+    /// Directory for all files of the demo
     #[arg(long, value_name = "DIR", default_value = DEFAULT_DIR, global = true)]
     pub(crate) dir: PathBuf,
     /// First port of the first node. Each node uses two ports, the ports of the next node begin ten higher, and the
