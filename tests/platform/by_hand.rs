@@ -226,7 +226,7 @@ async fn missing_dataset_of_a_running_grain_is_reported() -> anyhow::Result<()> 
     assert_ne!(lab.api.grain("web").await?.status.state, GrainState::Running, "{output}");
     assert!(output.contains("Ready       no"), "{output}");
     let status = lab.wait_for_output(&["status"], "missing").await?;
-    let texts = ["its dataset is missing: put it back", "its data are missing on ada"];
+    let texts = ["its dataset is missing: put it back", "its data is missing on ada"];
     let named = |line: &str| line.contains("grain web") && texts.iter().any(|it| line.contains(it));
     assert!(status.lines().any(named), "the status does not name the grain:\n{status}");
     assert!(!status.contains(" HEALTHY "), "{status}");

@@ -216,7 +216,7 @@ impl Project {
         }
         for name in self.app.services.keys() {
             if !containers.iter().any(|it| it.service() == name) {
-                let message = "it has no container, so its data are unknown";
+                let message = "it has no container, so its data is unknown";
                 let hint = "run `docker compose create`, or remove the service";
                 self.missing.push(Remark::about(format!("service {name}"), message, hint));
             }

@@ -76,7 +76,7 @@ impl Reader<'_> {
         };
         if is_data(&before) && is_data(mount) && !self.has_volume(&mount.source) {
             let message = format!(
-                "gets a new volume at `{}`, and its data stay in `/volumes/{}`",
+                "gets a new volume at `{}`, and its data stays in `/volumes/{}`",
                 mount.target, before.source
             );
             self.note(at, &message, "to keep using them, give the volume its previous key or path");

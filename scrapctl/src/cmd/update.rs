@@ -193,7 +193,7 @@ async fn undo(ctx: &Ctx, view: &GrainView, args: &UpdateArgs) -> Result<()> {
         && let Some(newer) = application(ctx, name).await?.status.snapshots.last()
     {
         ctx.print.note(&format!(
-            "note: the newer data are kept; to return to them: scrapctl restore {name} {}",
+            "note: the newer data is kept; to return to it: scrapctl restore {name} {}",
             newer.guid
         ));
     }

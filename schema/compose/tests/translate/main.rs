@@ -169,7 +169,7 @@ fn volume_keeps_its_data_under_a_new_key_if_its_name_stays() {
         let changed = accepted(replace(Some(&present), project("new", after), &[]));
         assert_eq!(field(&changed, "/mounts/0/source"), source, "{after}");
         assert_eq!(
-            text(&changed.notices).contains("its data stay in `/volumes/old`"),
+            text(&changed.notices).contains("its data stays in `/volumes/old`"),
             source == "new"
         );
     }

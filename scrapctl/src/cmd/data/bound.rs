@@ -95,7 +95,7 @@ fn select(folder: &Folder, project: &Project, ids: u32) -> Result<Data> {
                 return Err(CommandFailure::usage_with_hint(
                     format!("cannot copy `{}`: the link `{link}` leaves the project", bound.path),
                     format!(
-                        "if the services may have these data, write `{target}` instead of `./{link}` in the compose file"
+                        "if the services may have this data, write `{target}` instead of `./{link}` in the compose file"
                     ),
                 ));
             }

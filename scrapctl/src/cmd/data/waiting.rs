@@ -68,7 +68,7 @@ async fn remove_part(ctx: &Ctx, grain: &GrainView, path: &str) -> Result<()> {
         return Err(CommandFailure::local_with_hint(
             format!("grain {name} waits for `/volumes/{path}`, whose original is missing or empty"),
             format!(
-                "repeat the command where the data are, or begin anew after `scrapctl rm {name} --purge`"
+                "repeat the command where the data is, or begin anew after `scrapctl rm {name} --purge`"
             ),
         ));
     }
@@ -161,7 +161,7 @@ pub(in crate::cmd) async fn give_up(
         if ctx.client.send(&call.with_node_wait(slow).with_total_limit(slow)).await.is_ok() {
             return CommandFailure::local_with_hint(
                 format!("{text}; the incomplete grain is removed"),
-                "the data need their space a second time. Free it, raise `resources.disk`, or leave a large directory \
+                "the data needs its space a second time. Free it, raise `resources.disk`, or leave a large directory \
                  where it is: docs/volumes.md#compose-files",
             );
         }

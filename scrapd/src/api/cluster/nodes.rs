@@ -296,7 +296,7 @@ fn removal_plan(input: &view::ViewInput<'_>, node: &Node, leave_orphans: bool) -
         let (id, data) = (view::orphan_id(input, orphan), preview::data_missing_in_grain(orphan));
         steps.push(format!("leave orphan {id} on its disks, with {data}"));
     }
-    steps.push(format!("remove node {} from the cluster; its data stay on its disks", node.name));
+    steps.push(format!("remove node {} from the cluster; its data stays on its disks", node.name));
     let refusals = removal_refusals(input.cluster, node.id, leave_orphans);
     let (mut refused, mut hints) = (Vec::<String>::new(), Vec::<String>::new());
     for problem in refusals.into_iter().map(|refusal| ApiError::from(refusal).problem) {

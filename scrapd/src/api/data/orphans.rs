@@ -40,7 +40,7 @@ pub(crate) async fn diff(api: Api, Named(id): Named, request: Request) -> Routed
     let limit = QueryParams::of(request.uri(), &["limit"])?.number("limit")?.unwrap_or(CHANGES);
     let orphan = locate(&api, &id, request).await?;
     let Some(base) = orphan.base else {
-        let detail = "the orphan has no common snapshot with its grain, so all of its data are new";
+        let detail = "the orphan has no common snapshot with its grain, so all of its data is new";
         return Err(ApiError::new(Code::Unsupported, detail)
             .hint(format!("to list its files: `scrapctl files {id}:/`"))
             .into());

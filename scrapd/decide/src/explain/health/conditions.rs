@@ -155,7 +155,7 @@ pub(super) fn unhealthy_reason(input: &ViewInput<'_>, grain: &Grain) -> String {
         }
         if let Some(owner) = grain.owner.filter(|_| input.observed.has_lost_data(grain)) {
             return format!(
-                "its data are missing on {}; if they do not return within 30 s, a copy takes over",
+                "its data is missing on {}; if it does not return within 30 s, a copy takes over",
                 input.node_label(owner)
             );
         }
@@ -186,7 +186,7 @@ pub(super) fn unhealthy_reason(input: &ViewInput<'_>, grain: &Grain) -> String {
 pub(super) fn moving(input: &ViewInput<'_>, grain: &Grain) -> String {
     match &grain.stage {
         Stage::PreCopy { to, .. } => {
-            format!("it keeps running while its data are copied to {}", input.node_label(*to))
+            format!("it keeps running while its data is copied to {}", input.node_label(*to))
         }
         Stage::Quiescing { to, .. } => {
             format!("it is being stopped to move to {}", input.node_label(*to))
@@ -384,7 +384,7 @@ fn no_copy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
         let message = "no copy can be reached: if its node is lost, only old data may be left";
         return unmet(Reason::NoCopy, message);
     };
-    unmet(reason, format!("{why}: if its node is lost, all data are lost"))
+    unmet(reason, format!("{why}: if its node is lost, all data is lost"))
 }
 
 /// Describes a grain whose usable copies are all on nodes that cannot run it.

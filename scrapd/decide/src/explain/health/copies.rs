@@ -60,12 +60,12 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         (
             FindingCode::NoCopiesWanted,
             unwanted,
-            "no copies, as the policy requires: if the node is lost, the data are lost",
+            "no copies, as the policy requires: if the node is lost, the data is lost",
         ),
         (
             FindingCode::TooFewNodes,
             without,
-            "no copies, because no other node stores data: if the node is lost, the data are lost (`scrapctl node add NAME`)",
+            "no copies, because no other node stores data: if the node is lost, the data is lost (`scrapctl node add NAME`)",
         ),
         (
             FindingCode::TooFewNodes,

@@ -111,8 +111,8 @@ fn owner_with_new_disk_is_reported() {
         GrainState::Unhealthy,
         expect![[r#"
             Placed yes Assigned: assigned to n1 in epoch 1
-            Ready no Unhealthy: its data are missing on n1; if they do not return within 30 s, a copy takes over
-            Healthy no NoProcess: its data are missing on n1; if they do not return within 30 s, a copy takes over
+            Ready no Unhealthy: its data is missing on n1; if it does not return within 30 s, a copy takes over
+            Healthy no NoProcess: its data is missing on n1; if it does not return within 30 s, a copy takes over
             Replicated yes UpToDate: 2 copies, the oldest 1.0 s old
             Protected yes FailsOver: at most the last 1.0 s of writes would be lost
         "#]],

@@ -154,7 +154,7 @@ impl Line {
         let is_off = |it: &&Node| matches!(it.liveness, Liveness::Fenced { .. });
         let off = input.cluster.present_nodes().filter(is_off);
         self.details.extend(off.map(|it| format!("Node {} is still offline.", it.name)));
-        self.details.extend(left.map(|left| format!("These data were not copied: {left}.")));
+        self.details.extend(left.map(|left| format!("This data was not copied: {left}.")));
     }
 }
 

@@ -145,7 +145,7 @@ pub fn discard(cluster: &Cluster, observed: &Observed, now: Now, orphan: &Orphan
     preview.steps.extend(offline_node_step(view, node));
     if observed.has_lost_orphan(orphan) {
         preview.steps.push(format!(
-            "remove it from the list: its data are not on the disks of node {at} any more"
+            "remove it from the list: its data is not on the disks of node {at} any more"
         ));
         return preview;
     }

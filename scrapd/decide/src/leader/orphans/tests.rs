@@ -361,7 +361,7 @@ fn discard_removes_only_the_entry_if_the_data_are_gone() {
     let mut world = diverged();
     let orphan = world.cluster.orphans[&KEY].clone();
     let present = BTreeSet::from([(KEY.grain, KEY.epoch)]);
-    let message = "remove it from the list: its data are not on the disks of node n1 any more";
+    let message = "remove it from the list: its data is not on the disks of node n1 any more";
     for (reported_after_ms, orphans, is_lost) in [
         (1_000, Some(BTreeSet::new()), true),
         (1_000, Some(present), false),

@@ -57,7 +57,7 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[Gra
     let damaged = verified
         .clone()
         .map(|(name, it)| labels(name, it, u8::from(it.damage.is_some()).to_string()));
-    let help = "1 if damaged data were found on the target";
+    let help = "1 if damaged data was found on the target";
     metrics.gauge("scrap_backup_target_damaged", help, damaged);
     let times = verified.filter_map(|(name, it)| Some(labels(name, it, unix_time(it.at?))));
     let help = "When the last verification of the target ended";

@@ -38,7 +38,7 @@ fn cluster_with_too_few_nodes_is_healthy_with_a_notice() {
         ),
         (
             1,
-            "grain web: no copies, because no other node stores data: if the node is lost, the data are lost (`scrapctl node add NAME`)",
+            "grain web: no copies, because no other node stores data: if the node is lost, the data is lost (`scrapctl node add NAME`)",
             false,
         ),
     ] {
@@ -59,7 +59,7 @@ fn policy_without_copies_is_healthy_with_a_notice() {
     assert_eq!(world.cluster().health, ClusterHealth::Healthy);
     assert_eq!(
         world.notices(),
-        ["grain web: no copies, as the policy requires: if the node is lost, the data are lost"]
+        ["grain web: no copies, as the policy requires: if the node is lost, the data is lost"]
     );
 }
 

@@ -25,7 +25,7 @@ fn migrating_grain_is_reported() {
         GrainState::Moving,
         expect![[r#"
         Placed yes Assigned: assigned to n1 in epoch 1
-        Ready yes Moving: it keeps running while its data are copied to n2
+        Ready yes Moving: it keeps running while its data is copied to n2
         Healthy yes ProgramRuns: its program runs; it has no health check
         Replicated yes UpToDate: 2 copies, the oldest 500 ms old
         Protected yes FailsOver: at most the last 200 ms of writes would be lost

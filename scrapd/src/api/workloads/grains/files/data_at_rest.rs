@@ -128,7 +128,7 @@ async fn take_locks(api: &Api, grain: GrainId) -> ApiResult<Vec<Reserved>> {
     };
     timeout(limit, take).await.map_err(|_| {
         let name = api.read(|cluster| cluster.grain_name(grain));
-        let detail = format!("grain `{name}` is being started, or its data are in use");
+        let detail = format!("grain `{name}` is being started, or its data is in use");
         ApiError::new(Code::Busy, detail).hint("repeat the copy in a moment")
     })
 }
