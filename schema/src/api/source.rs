@@ -73,7 +73,8 @@ pub enum FileRole {
     Variables,
 }
 
-/// Response of `GET /v1/grains/{name}/source`. It contains no secret value.
+/// Response of `GET /v1/grains/{name}/source`. The values of variables and files that can contain secrets are hidden.
+/// A password that is written directly in a compose file or in an ordinary bound file is shown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceView {

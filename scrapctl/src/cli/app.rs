@@ -39,7 +39,11 @@ pub(crate) enum ComposeCommand {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Print the project that the cluster has for an application, without secret values
+    /// Print the project that the cluster has for an application
+    #[command(
+        after_help = "The values of variables and files that can contain secrets are hidden. A password that is \
+                      written directly in a compose file or in an ordinary bind-mounted file is shown."
+    )]
     Show {
         /// The application
         grain: Name,
