@@ -330,7 +330,7 @@ fn bind_local_socket(config: &Config) -> anyhow::Result<std::os::unix::net::Unix
     let path = config.socket_path();
     let failed = || format!("cannot listen for users of this machine on `{}`", path.display());
     std::fs::create_dir_all(&config.run_dir).with_context(failed)?;
-    // The daemon has locked the data folder, so no other daemon uses a socket that was left there.
+    // The daemon has locked the data directory, so no other daemon uses a socket that was left there.
     ignore_not_found(std::fs::remove_file(&path)).with_context(failed)?;
     let listener = std::os::unix::net::UnixListener::bind(&path).with_context(failed)?;
     let for_all_users = std::fs::Permissions::from_mode(0o666);
