@@ -108,7 +108,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Gives an adopted dataset back under its former name, with its current files. Deletes the copies of the volume and the
+/// Gives an adopted dataset back under its former name, with its current files. Deletes the volume's copies and the
 /// snapshots that SCRAP has created.
 #[utoipa::path(post, path = "/v1/volumes/{name}/release", tag = "volumes", operation_id = "release_volume",
     params(("dryRun" = Option<bool>, Query, description = "Only return what would happen")),
