@@ -77,7 +77,7 @@ impl Backup {
     /// Returns a spec whose services have the images that wrote this backup. Other services keep theirs.
     #[must_use]
     pub fn with_own_images(&self, mut spec: GrainSpec) -> GrainSpec {
-        for (name, service) in spec.app.iter_mut().flat_map(|app| &mut app.services) {
+        for (name, service) in spec.app_mut().into_iter().flat_map(|app| &mut app.services) {
             if let Some(PinnedImage { image, digest }) = self.images.get(name) {
                 (service.image, service.digest) = (image.clone(), Some(digest.to_string()));
             }

@@ -273,7 +273,7 @@ fn with_stop_timeout(tree: &SourceTree, spec: GrainSpec) -> GrainSpec {
     match tree.has("/spec/stop/timeout") {
         true => spec,
         false => {
-            let stop = Stop { order: spec.stop.order, ..Stop::default_for(&spec.template) };
+            let stop = Stop { order: spec.stop.order, ..Stop::default_for(&spec) };
             GrainSpec { stop, ..spec }
         }
     }

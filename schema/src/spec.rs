@@ -20,6 +20,7 @@ mod auto;
 mod backup;
 mod check;
 mod device;
+mod document;
 mod env;
 mod firewall;
 mod health;
@@ -74,10 +75,10 @@ pub fn has_all(labels: &Labels, wanted: &Labels) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-/// Desired state of a grain.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct GrainSpec {
+// The fields of `GrainDocument`, in the order in which they are written. `GrainSpec` has the shared ones, and one
+// `workload` in place of the others.
+document::spec_and_document! {
+    @workload
     /// The base system: the name of an imported template, or `process` for a program of the node without isolation.
     /// It cannot be changed once the grain has data. A grain with `app` has the template `OCI`.
     #[serde(default)]
@@ -90,6 +91,8 @@ pub struct GrainSpec {
     /// template.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
+
+    @shared
     /// Environment of the program, in addition to `SCRAP_GRAIN`, `SCRAP_EPOCH`, `SCRAP_NODE` and `SCRAP_DATA`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
@@ -147,6 +150,8 @@ pub struct GrainSpec {
     /// Whether the grain should run.
     #[serde(default = "default_running")]
     pub running: bool,
+
+    @workload
     /// Only for a volume: the pool that it prefers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
@@ -182,26 +187,23 @@ impl GrainSpec {
     pub fn pids(&self) -> u32 {
         let of_container =
             if self.has_auto_memory() { PIDS_WITH_AUTO_MEMORY } else { PIDS_OF_SYSTEM };
-        self.resources.pids.unwrap_or(if self.template.is_isolated() { of_container } else { 0 })
+        self.resources.pids.unwrap_or(if self.is_isolated() { of_container } else { 0 })
     }
 
     /// Returns the time between the request to stop the grain and its kill. Unless `stop.timeout` is set, an application
     /// gets the time that its services need.
     #[must_use]
     pub fn stop_timeout(&self) -> Span {
-        let is_default = self.stop.timeout == Stop::default_for(&self.template).timeout;
-        let needed = self
-            .app
-            .as_ref()
-            .filter(|_| is_default)
-            .map(|it| it.stop_duration() + Span::from_secs(10));
+        let is_default = self.stop.timeout == Stop::default_for(self).timeout;
+        let needed =
+            self.app().filter(|_| is_default).map(|it| it.stop_duration() + Span::from_secs(10));
         self.stop.timeout.max(needed.unwrap_or(Span::ZERO))
     }
 
     /// Returns the processor architecture of an application.
     #[must_use]
     pub fn architecture(&self) -> Option<&str> {
-        self.app.as_ref()?.architecture.as_deref()
+        self.app()?.architecture.as_deref()
     }
 
     /// Returns the number of user and group ids of a container.
@@ -216,7 +218,7 @@ impl GrainSpec {
     #[must_use]
     pub fn limits(&self) -> Option<Limits> {
         let (Resources { cpu, memory, .. }, pids) = (&self.resources, self.pids());
-        if self.template.is_isolated() {
+        if self.is_isolated() {
             return Some(Limits { cpu: *cpu, memory: *memory, pids, ..Limits::default() });
         }
         let default = Resources::default();
@@ -350,12 +352,13 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Returns the default for a grain with this template. A container gets as much time as systemd gives a service.
+    /// Returns the default for a grain. A container gets as much time as systemd gives a service.
     #[must_use]
-    pub fn default_for(template: &Template) -> Self {
-        match template {
-            Template::Process | Template::Volume => Self::default(),
-            Template::Named(_) | Template::Oci => Self { timeout: Span::from_secs(90), order: 0 },
+    pub fn default_for(spec: &GrainSpec) -> Self {
+        if spec.is_isolated() {
+            Self { timeout: Span::from_secs(90), order: 0 }
+        } else {
+            Self::default()
         }
     }
 }

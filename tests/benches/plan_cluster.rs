@@ -22,7 +22,7 @@ use scrap_schema::node::{
 };
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::spec::{
-    Egress, GrainSpec, Labels, NodeSpec, Placement, Policy, Resources, Stop, Template,
+    Egress, GrainSpec, Labels, NodeSpec, Placement, Policy, Resources, Stop, Workload,
 };
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::timing::Timing;
@@ -247,12 +247,8 @@ fn spec(id: u64) -> GrainSpec {
     GrainSpec {
         volumes: Vec::new(),
         devices: Vec::new(),
-        adopt: None,
-        pool: None,
         backup: None,
-        template: Template::Process,
-        app: None,
-        command: vec!["serve".to_owned()],
+        workload: Workload::Process { command: vec!["serve".to_owned()] },
         env: BTreeMap::new(),
         secrets: Vec::new(),
         resources: Resources::default(),

@@ -86,7 +86,7 @@ impl FileCheck<'_> {
         let data =
             grain.status.node.and_then(|it| self.nodes.get(it.as_str())).context("no node")?;
         let head = data.join(format!("pool/grains/{}/head", grain.metadata.id.context("no id")?));
-        Ok(if grain.spec.template.is_isolated() { head.join("rootfs") } else { head })
+        Ok(if grain.spec.is_isolated() { head.join("rootfs") } else { head })
     }
 
     async fn in_grain(&self, name: &str, path: &str) -> anyhow::Result<Tree> {

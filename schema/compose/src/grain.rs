@@ -53,7 +53,7 @@ impl Project {
     pub fn has_settings_of(&self, present: &Manifest) -> bool {
         let settings = |Manifest { metadata, mut kind, .. }: Manifest| {
             if let ManifestKind::Grain(spec) = &mut kind {
-                spec.app = None;
+                spec.app_mut().into_iter().for_each(|app| *app = App::default());
                 spec.secrets.sort();
             }
             (metadata.labels, kind)

@@ -79,7 +79,7 @@ impl Project {
                 "the services ask for {sum} of memory together, but the grain is limited to {limit}"
             ));
         }
-        let has_more = self.app.services.len() > present?.app.as_ref()?.services.len();
+        let has_more = self.app.services.len() > present?.app()?.services.len();
         (has_more && !self.sets("memory"))
             .then(|| format!("further services add no memory: the grain stays limited to {limit}"))
     }

@@ -14,7 +14,7 @@ use crate::id::{Epoch, Name, OperationId};
 use crate::node::NodeRestart;
 use crate::operation::Loss;
 use crate::snapshot::{Guid, Snapshot};
-use crate::spec::{Amounts, GrainSpec};
+use crate::spec::{Amounts, GrainDocument, GrainSpec};
 use crate::time::Timestamp;
 use crate::unit::{Bytes, MilliCpu};
 
@@ -29,6 +29,7 @@ pub struct GrainView {
     /// Name, id and labels.
     pub metadata: MetadataView,
     /// Desired state.
+    #[schema(value_type = GrainDocument)]
     pub spec: GrainSpec,
     /// Current state.
     pub status: GrainStatus,

@@ -5,7 +5,7 @@ use crate::api::{GrainView, NetworkView, NodeView, PolicyView, TargetView, Volum
 use crate::feature::Feature;
 use crate::manifest::ManifestKind;
 use crate::spec::{
-    GrainSpec, NetworkSpec, NodeSpec, Policy, TargetSpec, Template, VolumeSpec, app,
+    GrainDocument, NetworkSpec, NodeSpec, Policy, TargetSpec, Template, VolumeSpec, app,
 };
 
 /// The kind `Grain`.
@@ -17,10 +17,10 @@ impl Kind for Grains {
     const NOUN: Noun = Noun { word: "grain", plural: "grains" };
     const DESCRIPTION: &str = "A service of a user: a program or a container with its data. It runs on one node at a time.";
     const SINCE: Option<Feature> = None;
-    type Spec = GrainSpec;
+    type Spec = GrainDocument;
     type View = GrainView;
 
-    fn complete(spec: &mut GrainSpec) {
+    fn complete(spec: &mut GrainDocument) {
         if spec.app.is_some() && spec.template.name().is_none() {
             spec.template = Template::Oci;
             spec.health.get_or_insert_with(app::default_health);
@@ -33,8 +33,8 @@ impl Kind for Grains {
         }
     }
 
-    fn wrap(spec: GrainSpec) -> ManifestKind {
-        ManifestKind::Grain(spec)
+    fn wrap(spec: GrainDocument) -> ManifestKind {
+        ManifestKind::Grain(spec.into())
     }
 }
 

@@ -360,7 +360,7 @@ prop_compose! {
         running: bool,
     ) -> GrainSpec {
         let mut spec: GrainSpec = serde_json::from_str("{}").unwrap();
-        spec.command = [vec!["run".to_owned()], arguments].concat();
+        spec.workload = crate::spec::Workload::Process { command: [vec!["run".to_owned()], arguments].concat() };
         (spec.env, spec.policy, spec.running, spec.placement.require) = (env, policy, running, require);
         (spec.resources.cpu, spec.resources.memory) = (MilliCpu(cpu), Bytes(memory));
         spec.stop.timeout = Span::from_ms(timeout);

@@ -31,19 +31,19 @@ impl GrainSpec {
     /// Returns whether `resources.cpu` is `auto`.
     #[must_use]
     pub fn has_auto_cpu(&self) -> bool {
-        self.app.is_some() && self.resources.cpu.0 == 0
+        self.app().is_some() && self.resources.cpu.0 == 0
     }
 
     /// Returns whether `resources.memory` is `auto`.
     #[must_use]
     pub fn has_auto_memory(&self) -> bool {
-        self.app.is_some() && self.resources.memory.0 == 0
+        self.app().is_some() && self.resources.memory.0 == 0
     }
 
     /// Returns whether `resources.disk` is `auto`.
     #[must_use]
     pub fn has_auto_disk(&self) -> bool {
-        self.app.is_some() && self.resources.disk.0 == 0
+        self.app().is_some() && self.resources.disk.0 == 0
     }
 
     /// Returns whether any resource is `auto`.

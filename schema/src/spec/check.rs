@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use crate::fence::{FenceProtocol, FenceSpec};
 use crate::problem::FieldError;
 use crate::spec::{
-    FailoverMode, GrainSpec, IDS_DEFAULT, IDS_MAX, Labels, NodeSpec, Placement, Policy, Replicate,
-    Resources, SnapshotRetention, Template,
+    FailoverMode, GrainDocument, GrainSpec, IDS_DEFAULT, IDS_MAX, Labels, NodeSpec, Placement,
+    Policy, Replicate, Resources, SnapshotRetention, Template,
 };
 use crate::strict::{Faults, PathSegment, Validate, pointer, truncate};
 use crate::unit::{Bytes, MilliCpu, Span};
@@ -48,7 +48,13 @@ const NAME_A_PROGRAM: &str = "write the program first, then its arguments";
 
 impl Validate for GrainSpec {
     fn find_faults(&self, faults: &mut Faults) {
-        if self.is_volume() || self.adopt.is_some() {
+        GrainDocument::from(self.clone()).find_faults(faults);
+    }
+}
+
+impl Validate for GrainDocument {
+    fn find_faults(&self, faults: &mut Faults) {
+        if self.template == Template::Volume || self.adopt.is_some() {
             return self.stored_volume(faults);
         }
         if self.pool.is_some() {
@@ -94,7 +100,7 @@ impl Validate for GrainSpec {
     }
 }
 
-impl GrainSpec {
+impl GrainDocument {
     fn program(&self, faults: &mut Faults) {
         faults.part("/app", &self.app);
         if self.app.is_some() != (self.template == Template::Oci) {

@@ -12,8 +12,8 @@ use super::app::{
 };
 use super::{
     Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup, GrainDevice,
-    GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec, NodeSpec,
-    Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
+    GrainDocument, GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec,
+    NodeSpec, Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
     Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop, TargetCredentials,
     TargetSpec, TcpCheck, Template, Tunnel, UpdateWindow, VolumeMount, VolumeSpec, ZfsTarget,
 };
@@ -47,6 +47,12 @@ impl<K, T: Needs> Needs for BTreeMap<K, T> {
     }
 }
 
+impl Needs for GrainSpec {
+    fn needs(&self) -> Option<Feature> {
+        GrainDocument::from(self.clone()).needs()
+    }
+}
+
 /// Implements [`Needs`] for structs. After `uses` come the fields whose own needs count, and after `=>` the features of
 /// this struct, each with the condition under which it is used.
 macro_rules! needs {
@@ -61,7 +67,7 @@ macro_rules! needs {
 }
 
 needs! {
-    GrainSpec { template, command, env, secrets, policy, running, pool, adopt }
+    GrainDocument { template, command, env, secrets, policy, running, pool, adopt }
         uses(
             app, resources, volumes, devices, network, second_network, ingress, egress, proxy, tunnel, health,
             backup, placement, stop

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Egress, GrainSpec, Placement, Resources, Stop, Template, default_policy};
+use super::{Egress, GrainSpec, Placement, Resources, Stop, Workload, default_policy};
 use crate::id::{GrainId, Name};
 use crate::unit::{Bytes, MilliCpu};
 
@@ -124,9 +124,9 @@ impl GrainSpec {
 
     /// Changes the spec of a copy of a grain, so that it takes nothing from the original and cannot change shared files.
     pub fn share_nothing_writable(&mut self) {
-        self.adopt = None;
+        self.replace_adoption(None);
         self.devices.clear();
-        if self.template.is_isolated() {
+        if self.is_isolated() {
             self.volumes.iter_mut().for_each(|mount| mount.read_only = true);
         } else {
             self.volumes.clear();
@@ -138,9 +138,7 @@ impl From<VolumeSpec> for GrainSpec {
     fn from(VolumeSpec { size, policy, placement, pool, adopt }: VolumeSpec) -> Self {
         let (cpu, memory, disk) = (MilliCpu(0), Bytes(0), size.unwrap_or_default());
         Self {
-            template: Template::Volume,
-            app: None,
-            command: Vec::new(),
+            workload: Workload::Volume { pool, adopt },
             env: [].into(),
             secrets: Vec::new(),
             resources: Resources { cpu, memory, disk, ..Resources::default() },
@@ -158,8 +156,6 @@ impl From<VolumeSpec> for GrainSpec {
             placement,
             stop: Stop::default(),
             running: false,
-            pool,
-            adopt,
         }
     }
 }
@@ -170,8 +166,8 @@ impl From<&GrainSpec> for VolumeSpec {
             size: Some(spec.resources.disk).filter(|size| size.0 > 0),
             policy: spec.policy.clone(),
             placement: spec.placement.clone(),
-            pool: spec.pool.clone(),
-            adopt: spec.adopt.clone(),
+            pool: spec.pool().cloned(),
+            adopt: spec.adoption().cloned(),
         }
     }
 }

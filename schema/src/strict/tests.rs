@@ -26,7 +26,7 @@ fn check(body: &str, expected: Expect) {
 fn valid_body_is_parsed() {
     let body = br#"{"command": ["\u00e4 \ud83d\ude00 \"q\"", "x"], "resources": {"cpu": 1.5}}"#;
     let spec: GrainSpec = strict_json(body).unwrap();
-    assert_eq!(spec.command, ["ä 😀 \"q\"", "x"]);
+    assert_eq!(spec.command(), ["ä 😀 \"q\"", "x"]);
     assert_eq!(spec.resources.cpu.0, 1500);
 }
 

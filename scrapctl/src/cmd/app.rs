@@ -69,7 +69,7 @@ pub(super) async fn add_edits(
 
 pub(super) fn app_of(manifest: &Manifest) -> Option<&App> {
     let ManifestKind::Grain(spec) = &manifest.kind else { return None };
-    spec.app.as_ref()
+    spec.app()
 }
 
 /// Parses a manifest that this program has put together. `source` names the input of the user in errors.
@@ -92,7 +92,7 @@ pub(super) fn parse_manifest(source: &str, document: &Value) -> Result<Manifest>
 /// Returns the manifest of the application with this name, if it exists.
 pub(super) async fn present_grain(ctx: &Ctx, name: &Name) -> Result<Option<Manifest>> {
     match ctx.client.get::<GrainView>(&["grains", name.as_str()]).await {
-        Ok(view) if view.spec.app.is_some() => Ok(Some(Grains::manifest(&view))),
+        Ok(view) if view.spec.app().is_some() => Ok(Some(Grains::manifest(&view))),
         Ok(_) => Err(CommandFailure::usage_with_hint(
             format!("grain {name} exists, and is no application"),
             "choose another name; in a compose file with `name:` at the top",
@@ -159,7 +159,7 @@ pub(super) async fn architectures(ctx: &Ctx) -> Result<Vec<String>> {
 /// Adds the digests to an application. Without `may_pull`, services with a new image stay without one.
 pub(super) async fn pin_images(ctx: &Ctx, manifest: &mut Manifest, may_pull: bool) -> Result<()> {
     let ManifestKind::Grain(spec) = &mut manifest.kind else { return Ok(()) };
-    let Some(app) = &mut spec.app else { return Ok(()) };
+    let Some(app) = spec.app_mut() else { return Ok(()) };
     let present = present_grain(ctx, &manifest.metadata.name).await?;
     if let Some(present) = present.as_ref().and_then(app_of) {
         app.keep_digests(present);

@@ -70,7 +70,7 @@ struct Export<'a> {
 
 impl Export<'_> {
     async fn write(&self, stop: bool) -> Result<()> {
-        let mut app = self.grain.spec.app.clone().unwrap_or_default();
+        let mut app = self.grain.spec.app().cloned().unwrap_or_default();
         let values = self.secrets(&app).await?;
         self.images(&mut app).await?;
         if stop {

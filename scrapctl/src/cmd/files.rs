@@ -177,7 +177,8 @@ pub(super) async fn save_folder(ctx: &Ctx, answer: reqwest::Response, target: &P
 pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<()> {
     let GrainFile { grain, path } = &args.file;
     let GrainView { spec, .. } = ctx.get_object(GRAIN, grain).await?;
-    let mut mounts = spec.app.iter().flat_map(|it| it.services.values()).flat_map(|it| &it.mounts);
+    let mut mounts =
+        spec.app().into_iter().flat_map(|it| it.services.values()).flat_map(|it| &it.mounts);
     if spec.running
         && mounts.any(|it| {
             it.kind != MountKind::Shared && Path::new("/volumes").join(&it.source).starts_with(path)

@@ -47,7 +47,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<()> {
         snapshots::add_automatic(ctx, &mut view).await;
     }
     show_one(ctx, &view)?;
-    if view.spec.app.is_some() && view.status.usage.is_some() && ctx.is_for_people() {
+    if view.spec.app().is_some() && view.status.usage.is_some() && ctx.is_for_people() {
         // Only the owner has this figure, and `info` also works without it.
         let call = ApiCall::get(&["grains", grain.as_str(), "services"]).with_limit(OWNER_LIMIT);
         let services = ctx.client.send_for_json::<ServicesView>(&call).await.ok();
@@ -61,7 +61,7 @@ pub(crate) async fn info(ctx: &Ctx, grain: &Name) -> Result<()> {
 async fn power_service(ctx: &Ctx, verb: &str, grain: &Name, service: &str) -> Result<()> {
     let view: GrainView = ctx.get_object(GRAIN, grain).await?;
     let stop_timeout =
-        view.spec.app.and_then(|app| app.services.get(service)?.process.stop_timeout);
+        view.spec.app().and_then(|app| app.services.get(service)?.process.stop_timeout);
     let limit = SERVICE_LIMIT + Duration::from_millis(stop_timeout.map_or(0, |it| it.ms()));
     let call = ApiCall::post(&["grains", grain.as_str(), "services", verb]);
     let call = call.query("service", service).send_at_most_once();
@@ -129,7 +129,7 @@ pub(super) async fn rm(ctx: &Ctx, args: &RmArgs, noun: Noun, grain: &Name) -> Re
     let answer = ctx.client.send(&call).await;
     if args.purge {
         accept_not_found(answer)?;
-        ctx.print.note(&match &view.spec.adopt {
+        ctx.print.note(&match view.spec.adoption() {
             Some(it) => format!(
                 "{name} is removed; node {} keeps the dataset {}",
                 it.node,
@@ -158,7 +158,7 @@ fn purge_question(grain: &GrainView, clock: &LocalClock) -> String {
     let mut question = format!(
         "This permanently deletes {name}: its data{used}, its {copies} copies and all its snapshots."
     );
-    if let Some(adopt) = &grain.spec.adopt {
+    if let Some(adopt) = grain.spec.adoption() {
         let (node, dataset) = (&adopt.node, clean(&adopt.dataset));
         question
             .push_str(&format!("\nOnly the dataset {dataset} stays, as node {node} has it now."));

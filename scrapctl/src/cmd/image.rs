@@ -57,7 +57,7 @@ fn used_images(grains: &[GrainView]) -> Vec<UsedImage<'_>> {
     let mut all = Vec::new();
     for view in grains {
         let grain = &view.metadata.name;
-        for (service, it) in view.spec.app.iter().flat_map(|app| &app.services) {
+        for (service, it) in view.spec.app().into_iter().flat_map(|app| &app.services) {
             all.push(UsedImage {
                 image: &it.image,
                 grain,

@@ -71,7 +71,7 @@ pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<()> {
         grain::confirm(ctx, &question, name.as_str())?;
     }
     data.hold(ctx, spec, Some(docker::host_name()));
-    if let Some(app) = &mut spec.app {
+    if let Some(app) = spec.app_mut() {
         upload_images(ctx, &source, app).await?;
     }
     app::store_secret(ctx, &manifest, &project.private).await?;

@@ -21,7 +21,7 @@ pub(crate) trait Object: Kind {
     fn grid(all: &[Self::View], theme: Theme) -> Grid;
 
     /// Returns the parts of a view that a manifest has.
-    fn parts(view: &Self::View) -> (&MetadataView, &Self::Spec);
+    fn parts(view: &Self::View) -> (&MetadataView, Self::Spec);
 
     /// Returns the part of an object that a user can write.
     fn manifest(view: &Self::View) -> Manifest {
@@ -29,7 +29,7 @@ pub(crate) trait Object: Kind {
         let (name, labels, annotations) = (name.clone(), labels.clone(), annotations.clone());
         Manifest {
             metadata: Metadata { name, labels, annotations },
-            kind: Self::wrap(spec.clone()),
+            kind: Self::wrap(spec),
             line: 1,
         }
     }
@@ -79,7 +79,7 @@ pub(super) async fn create<K: Object>(
     let present = all.iter().map(K::parts).find(|(metadata, _)| metadata.name == *name);
     let new = new_manifest::<K>(name, spec);
     // The same command can be repeated.
-    if present.is_some_and(|(_, spec)| K::wrap(spec.clone()) != new.kind) {
+    if present.is_some_and(|(_, spec)| K::wrap(spec) != new.kind) {
         let noun = K::NOUN.word;
         let hint = format!("choose another name, or change it: scrapctl edit {noun} {name}");
         return Err(CommandFailure::usage_with_hint(format!("{noun} {name} exists already"), hint));
@@ -114,8 +114,8 @@ macro_rules! objects {
                 $grid(all, theme)
             }
 
-            fn parts(view: &$view) -> (&MetadataView, &Self::Spec) {
-                (&view.metadata, &view.spec)
+            fn parts(view: &$view) -> (&MetadataView, Self::Spec) {
+                (&view.metadata, view.spec.clone().into())
             }
         }
     )+};

@@ -98,7 +98,7 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
 /// Fails unless the grain is an application with this service.
 async fn require_service(ctx: &Ctx, name: &Name, service: &str) -> Result<()> {
     let view: GrainView = ctx.get_object(GRAIN, name).await?;
-    let (message, hint) = match view.spec.app {
+    let (message, hint) = match view.spec.app() {
         Some(app) if app.services.contains_key(service) => return Ok(()),
         Some(_) => (
             format!("grain {name} has no service `{}`", crate::render::text::clean(service)),

@@ -172,8 +172,8 @@ impl Object for Notifiers {
         Grid::new(COLUMNS, all.iter().map(row).collect())
     }
 
-    fn parts(view: &NotifierView) -> (&MetadataView, &NotifierSpec) {
-        (&view.metadata, &view.spec)
+    fn parts(view: &NotifierView) -> (&MetadataView, NotifierSpec) {
+        (&view.metadata, view.spec.clone())
     }
 }
 

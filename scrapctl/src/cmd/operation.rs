@@ -149,12 +149,12 @@ async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String>
     }
     let name = &grain.metadata.name;
     // The command often contains the port of the original.
-    let has_both = !grain.spec.env.is_empty() && !grain.spec.command.is_empty();
+    let has_both = !grain.spec.env.is_empty() && !grain.spec.command().is_empty();
     let note = match operation.kind == "clone" && has_both {
         true => format!("`--env` does not change the command of {name}; "),
         false => String::new(),
     };
-    let file = if grain.spec.app.is_some() { "in its file and apply it again, or " } else { "" };
+    let file = if grain.spec.app().is_some() { "in its file and apply it again, or " } else { "" };
     Some(format!(
         "{note}correct {name} {file}with `scrapctl edit grain {name}`, or remove it with `scrapctl rm {name}`"
     ))

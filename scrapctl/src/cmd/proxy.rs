@@ -152,7 +152,7 @@ fn changed_settings(present: &GrainView, args: &ProxyCreateArgs) -> Result<Vec<S
     }
     let mut omitted: Vec<&str> =
         before.keys().filter(|key| !after.contains_key(*key)).map(String::as_str).collect();
-    let service = present.spec.app.as_ref().and_then(|app| app.services.get(PROXY_SERVICE));
+    let service = present.spec.app().and_then(|app| app.services.get(PROXY_SERVICE));
     if args.options.is_empty() && service.is_some_and(|it| it.command.is_some()) {
         omitted.push("the options of Traefik");
     }

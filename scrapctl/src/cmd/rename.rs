@@ -19,7 +19,7 @@ pub(crate) async fn rename(ctx: &Ctx, args: &RenameArgs) -> Result<()> {
     }
     ctx.print.note(&format!("{from} is called {to} now; change the name in its manifest, too"));
     let is_off = matches!(view.status.state, GrainState::Stopped | GrainState::Trashed);
-    if view.spec.template.is_isolated() && !is_off {
+    if view.spec.is_isolated() && !is_off {
         ctx.print.note(&format!("its host name changes with: scrapctl restart {to}"));
     }
     Ok(())

@@ -78,7 +78,7 @@ async fn new_version(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Resul
 
 pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView> {
     let view: GrainView = ctx.get_object(GRAIN, name).await?;
-    if view.spec.app.is_some() {
+    if view.spec.app().is_some() {
         return Ok(view);
     }
     let hint = format!("take a snapshot, and update its packages in `scrapctl shell {name}`");
@@ -88,7 +88,7 @@ pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView> {
 /// Pulls the images that the arguments select. Returns the version with them, or `None` if it runs already.
 async fn pull_newer(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Result<Option<Version>> {
     let mut spec = view.spec.clone();
-    let Some(app) = &mut spec.app else { return Ok(None) };
+    let Some(app) = spec.app_mut() else { return Ok(None) };
     for old in selected_images(app, args)? {
         let mut image = old.clone();
         if let Some(tag) = &args.to {
@@ -213,7 +213,7 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
         None => ctx.client.get(&["grains"]).await?,
     };
     let mut all = Vec::new();
-    for grain in grains.iter().filter(|it| it.spec.app.is_some()).map(|it| &it.metadata.name) {
+    for grain in grains.iter().filter(|it| it.spec.app().is_some()).map(|it| &it.metadata.name) {
         let call = ApiCall::get(&["grains", grain.as_str(), "updates"]).with_limit(SLOW);
         let services: Vec<NewerImagesView> = ctx.client.send_for_json(&call).await?;
         all.extend(services.into_iter().map(|newer| Offer { grain, newer }));

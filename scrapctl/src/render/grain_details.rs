@@ -103,13 +103,13 @@ fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
         field("annotations", &labels(&metadata.annotations));
     }
     if !spec.is_volume() {
-        field("template", &spec.template.to_string());
+        field("template", &spec.template().to_string());
     }
     volumes::shared_facts(&mut field, grain);
     network_facts(&mut field, grain, clock);
     field("policy", spec.policy.as_str());
-    if !spec.command.is_empty() {
-        let words: Vec<String> = spec.command.iter().map(|word| clean(word)).collect();
+    if !spec.command().is_empty() {
+        let words: Vec<String> = spec.command().iter().map(|word| clean(word)).collect();
         field("command", &words.join(" "));
     }
     if let Some(created) = metadata.created {

@@ -125,7 +125,7 @@ fn row(grain: &GrainView, theme: Theme) -> Vec<Cell> {
         used.map_or_else(none, |used| Cell::new(used.restarts.to_string())),
         Cell::new(labels(&grain.metadata.labels)),
         Cell::new(grain.metadata.id.as_deref().unwrap_or_default()),
-        Cell::new(grain.spec.template.to_string()),
+        Cell::new(grain.spec.template().to_string()),
         Cell::or_empty(addresses(grain), theme),
     ]
 }

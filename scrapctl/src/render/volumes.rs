@@ -64,8 +64,8 @@ pub(super) fn shared_facts(
     field: &mut impl FnMut(&str, &str),
     GrainView { spec, status, .. }: &GrainView,
 ) {
-    spec.pool.iter().for_each(|pool| field("prefers pool", pool.as_str()));
-    if let Some(adopt) = &spec.adopt {
+    spec.pool().iter().for_each(|pool| field("prefers pool", pool.as_str()));
+    if let Some(adopt) = spec.adoption() {
         field("adopted", &format!("dataset {} of node {}", clean(&adopt.dataset), adopt.node));
     }
     status.children.iter().for_each(|it| field("child", &child(it)));

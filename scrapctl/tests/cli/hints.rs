@@ -3,6 +3,7 @@
 use scrap_schema::api::{DryRun, GrainState};
 use scrap_schema::operation::{OperationState, Summary};
 use scrap_schema::problem::Code;
+use scrap_schema::spec::Workload;
 
 use crate::fake::{FakeNode, Reaction};
 use crate::values::{ended, grain, node};
@@ -36,7 +37,8 @@ fn failed_clone_explains_that_env_does_not_change_its_command() {
         "GET /v1/grains/copy" => {
             let mut copy = grain("copy");
             copy.status.state = GrainState::Unhealthy;
-            copy.spec.command.push("8080".to_owned());
+            let command = [copy.spec.command(), &["8080".to_owned()]].concat();
+            copy.spec.workload = Workload::Process { command };
             copy.spec.env.insert("PORT".to_owned(), "8081".to_owned());
             ok(&copy)
         }

@@ -11,7 +11,7 @@ use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::{Addresses, NodeFacts, NodeRole, NodeUsage, RuntimeKind};
 use scrap_schema::operation::{Loss, OperationState, Phase, Summary};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
-use scrap_schema::spec::{Egress, GrainSpec, Labels, NodeSpec, Policy, Template};
+use scrap_schema::spec::{Egress, GrainSpec, Labels, NodeSpec, Policy, Workload};
 use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -384,12 +384,10 @@ fn grain_spec() -> GrainSpec {
     GrainSpec {
         volumes: Vec::new(),
         devices: Vec::new(),
-        adopt: None,
-        pool: None,
         backup: None,
-        template: Template::Process,
-        app: None,
-        command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
+        workload: Workload::Process {
+            command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
+        },
         env: BTreeMap::new(),
         secrets: Vec::new(),
         resources: scrap_schema::spec::Resources {

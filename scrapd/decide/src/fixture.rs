@@ -13,7 +13,7 @@ use scrap_schema::node::{
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::spec::{
-    Egress, GrainSpec, Labels, Placement, Resources, Stop, Template, VolumeMount,
+    Egress, GrainSpec, Labels, Placement, Resources, Stop, VolumeMount, Workload,
 };
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::timing::Timing;
@@ -46,7 +46,8 @@ impl TestCluster {
         let web = self.cluster.grains.get_mut(&WEB).unwrap();
         let mut photos = web.clone();
         (photos.id, photos.name) = (PHOTOS, "photos".parse().unwrap());
-        (photos.spec.template, photos.spec.running) = (Template::Volume, false);
+        photos.spec.workload = Workload::Volume { pool: None, adopt: None };
+        photos.spec.running = false;
         web.spec
             .volumes
             .push(VolumeMount { name: Some(photos.name.clone()), ..VolumeMount::default() });
@@ -280,16 +281,17 @@ pub(crate) fn new_node(number: u64, role: NodeRole) -> NewNode {
     }
 }
 
+/// Returns a system container that is cloned from this template.
+pub(crate) fn system_of(template: &str) -> Workload {
+    Workload::System { template: template.parse().unwrap(), command: vec!["serve".to_owned()] }
+}
+
 pub(crate) fn text(name: &str) -> GrainDefinition {
     let spec = GrainSpec {
         volumes: Vec::new(),
         devices: Vec::new(),
-        adopt: None,
-        pool: None,
         backup: None,
-        template: Template::Process,
-        app: None,
-        command: vec!["serve".to_owned()],
+        workload: Workload::Process { command: vec!["serve".to_owned()] },
         env: BTreeMap::new(),
         secrets: Vec::new(),
         resources: Resources::default(),

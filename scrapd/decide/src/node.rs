@@ -81,7 +81,7 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         if !context.owns() && context.data.is_none() && context.run.is_none() && !orphaned {
             continue;
         }
-        match grain.spec.workload() {
+        match &grain.spec.workload {
             Workload::Process { .. } | Workload::System { .. } | Workload::Application(_) => {
                 run::decide(context, &mut actions)
             }

@@ -287,7 +287,7 @@ fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Opti
         .or_else(|| {
             let (report, spec) = (candidate.report?, view.wanted.spec);
             let is_sync = || view.cluster.policy_of_spec(spec).replicate.is_sync();
-            let why = match spec.workload() {
+            let why = match &spec.workload {
                 Workload::System { .. } => report.runtime.as_ref(),
                 Workload::Application(_) => report.runtime.as_ref().or(report.apps.as_ref()),
                 Workload::Process { .. } | Workload::Volume { .. } => None,

@@ -185,7 +185,7 @@ fn grain_dataset_options(local: &LocalNode, grain: GrainId) -> DatasetOptions {
 
 async fn create_dataset(local: &LocalNode, grain: GrainId, epoch: Epoch) -> ActionResult {
     let (datasets, options) = (&local.host.datasets, grain_dataset_options(local, grain));
-    match local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.adopt.clone()) {
+    match local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.adoption().cloned()) {
         Some(adopt) => {
             super::child_datasets::adopt(local, grain, epoch, &adopt.dataset, options).await?
         }

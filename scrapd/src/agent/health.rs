@@ -81,8 +81,7 @@ impl CheckTarget {
             let v4 = attachment.and_then(|attachment| attachment.v4).map(IpAddr::V4);
             let v6 = attachment.and_then(|attachment| attachment.v6).map(IpAddr::V6);
             let mut addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect();
-            if addresses.is_empty() && (!grain.spec.template.is_isolated() || grain.backups.is_test)
-            {
+            if addresses.is_empty() && (!grain.spec.is_isolated() || grain.backups.is_test) {
                 // A grain that is a program of this machine listens on an address of the machine.
                 addresses = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
             }
@@ -95,7 +94,7 @@ impl CheckTarget {
                 generation: grain.generation,
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),
-                is_app: grain.spec.app.is_some(),
+                is_app: grain.spec.app().is_some(),
                 from_inside: grain.backups.is_test || cluster.is_gated(grain),
             })
         })

@@ -43,7 +43,7 @@ impl RestartReporter {
             let Some(restarts) = restarts.filter(is_new) else { continue };
             // The grain determines the name and the reason.
             let is_known = local.consensus.read(|cluster| {
-                let app = cluster.grains.get(&self.grain).and_then(|it| it.spec.app.as_ref());
+                let app = cluster.grains.get(&self.grain).and_then(|it| it.spec.app());
                 app.is_some_and(|app| app.services.contains_key(&name))
             });
             let reason = restarts.reason.chars().filter(|it| !it.is_control()).take(WORD_MAX);

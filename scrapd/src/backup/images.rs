@@ -84,7 +84,7 @@ impl Version {
 
 /// Returns one service for each image of a spec.
 fn images_of(spec: &GrainSpec) -> BTreeMap<Digest, &Service> {
-    let services = spec.app.iter().flat_map(|app| app.services.values());
+    let services = spec.app().into_iter().flat_map(|app| app.services.values());
     services.filter_map(|it| Some((it.digest.as_ref()?.parse().ok()?, it))).collect()
 }
 

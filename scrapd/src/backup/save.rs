@@ -196,7 +196,7 @@ pub(super) async fn save(
     };
     let write = async {
         let backup = Backup { disk: open.disk.clone(), ..Backup::new(id, time, String::new()) };
-        let backup = match spec.workload() {
+        let backup = match &spec.workload {
             Workload::Application(_) => {
                 add_images(local, &open, (grain, spec), &label, backup).await?
             }

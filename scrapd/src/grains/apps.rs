@@ -64,8 +64,7 @@ struct Wanted {
 impl Wanted {
     fn of(local: &LocalNode, cluster: &Cluster, grain: &Grain) -> Option<Self> {
         let owned = (grain.owner == Some(local.me)).then_some(grain.epoch);
-        let app =
-            grain.spec.app.as_ref().filter(|_| owned.is_some() || grain.receives(local.me))?;
+        let app = grain.spec.app().filter(|_| owned.is_some() || grain.receives(local.me))?;
         let can_run = scrap_decide::placement::stores_only(cluster, grain, local.me).is_none();
         let is_wanted = can_run && grain.trashed_until.is_none();
         let next = grain.next_version().map(|it| it.services.clone()).unwrap_or_default();

@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) async fn write(local: &LocalNode, id: GrainId) {
     let found = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&id)?;
-        let is_app = match grain.spec.workload() {
+        let is_app = match &grain.spec.workload {
             Workload::Application(_) => true,
             Workload::System { .. } => false,
             Workload::Process { .. } | Workload::Volume { .. } => return None,

@@ -49,7 +49,7 @@ pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Atta
     let mut attached = Attached::default();
     for mount in &grain.spec.volumes {
         let source = source_of(local, grain, mount).await?;
-        let own = match grain.spec.workload() {
+        let own = match &grain.spec.workload {
             Workload::Process { .. } => {
                 let name = mount.source().to_uppercase().replace('-', "_");
                 attached.env.insert(format!("SCRAP_VOLUME_{name}"), source.display().to_string());
@@ -141,8 +141,9 @@ fn devices(local: &LocalNode, grain: &Grain, offer: &NodeOffer) -> (Vec<Device>,
         for wanted in &grain.spec.devices {
             let found = NodeDevices { cluster, node: local.me, offer }.find(Some(grain), wanted);
             let own = device_files(wanted, found.as_ref().ok().copied());
-            files
-                .extend(grain.spec.app.iter().flat_map(|app| files_of_services(app, wanted, &own)));
+            files.extend(
+                grain.spec.app().into_iter().flat_map(|app| files_of_services(app, wanted, &own)),
+            );
             files.extend(own);
             missing = missing.or(found.err().filter(|_| !wanted.optional));
         }

@@ -118,13 +118,14 @@ pub(crate) async fn hold_snapshot(
 /// Returns an error if that pool is not available.
 pub(crate) async fn choose_pool(local: &LocalNode, grain: GrainId) -> Result<(), DatasetError> {
     let Some(pools) = local.host.datasets.pools() else { return Ok(()) };
-    let preferred = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.pool.clone());
+    let preferred =
+        local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.pool().cloned());
     pools.prefer(grain, preferred.as_ref()).await
 }
 
 /// Returns the range of user and group ids of a grain that runs as a container or a jail.
 pub(crate) fn id_range(cluster: &Cluster, grain: GrainId) -> Option<IdRange> {
-    let grain = cluster.grains.get(&grain).filter(|grain| grain.spec.template.is_isolated())?;
+    let grain = cluster.grains.get(&grain).filter(|grain| grain.spec.is_isolated())?;
     let os = cluster.template_of(grain).map(|template| template.os.as_str());
     match os == RuntimeKind::Jail.runs_systems_of() {
         true => Some(IdRange::UNMAPPED),

@@ -223,7 +223,7 @@ fn with_changed_defaults(
         if let ManifestKind::Grain(spec) = kind
             && spec.stop == Stop::default()
         {
-            spec.stop = Stop::default_for(&spec.template);
+            spec.stop = Stop::default_for(spec);
         }
     }
     manifests

@@ -13,7 +13,7 @@ use scrap_schema::node::{NodeFacts, NodeRole, PoolState, RuntimeKind};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{
     Adoption, Check, Egress, GrainNetwork, GrainSpec, Health, Labels, NetworkSpec, NodeSpec,
-    Placement, Policy, Resources, Stop, TcpCheck, Template, VolumeSpec,
+    Placement, Policy, Resources, Stop, TcpCheck, Template, VolumeSpec, Workload,
 };
 use scrap_schema::time::BootTime;
 use scrap_schema::timing::Timing;
@@ -149,6 +149,18 @@ impl Default for GrainSetting {
 }
 
 impl GrainSetting {
+    fn workload(&self) -> Workload {
+        let command = vec!["serve".to_owned()];
+        match self.template.clone() {
+            Template::Process => Workload::Process { command },
+            Template::Named(template) => Workload::System { template, command },
+            Template::Oci => {
+                Workload::Application(SimVersion { number: 1, is_broken: false }.app())
+            }
+            Template::Volume => Workload::Volume { pool: None, adopt: None },
+        }
+    }
+
     /// Returns the definition of the grain, as in a manifest.
     #[must_use]
     pub fn text(&self, name: &Name) -> GrainDefinition {
@@ -157,13 +169,8 @@ impl GrainSetting {
         let spec = GrainSpec {
             volumes: self.mounts.iter().map(|name| volumes::mount(name, &self.template)).collect(),
             devices: Vec::from_iter(self.stick.then(volumes::stick)),
-            adopt: None,
-            pool: None,
             backup: None,
-            template: self.template.clone(),
-            app: (self.template == Template::Oci)
-                .then(|| SimVersion { number: 1, is_broken: false }.app()),
-            command: vec!["serve".to_owned()],
+            workload: self.workload(),
             env: BTreeMap::new(),
             secrets: Vec::new(),
             resources,

@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use scrap_decide::node::{HostAction, Pause};
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::id::GrainId;
-use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::{App, Service};
+use scrap_schema::spec::{GrainSpec, Workload};
 
 use super::Sim;
 use super::execute::Effect;
@@ -26,8 +26,7 @@ pub struct SimVersion {
 
 impl SimVersion {
     pub(super) fn of(spec: &GrainSpec) -> Self {
-        let image =
-            spec.app.as_ref().and_then(|app| app.services.get(SERVICE)?.image.split_once(':'));
+        let image = spec.app().and_then(|app| app.services.get(SERVICE)?.image.split_once(':'));
         let (name, tag) = image.unwrap_or_default();
         Self { number: tag.parse().unwrap_or_default(), is_broken: name == "broken" }
     }
@@ -74,13 +73,13 @@ impl Sim {
         let ["update", grain, kind @ ("good" | "broken")] = parts else { return Ok(false) };
         let state = &self.committed.grains[&self.grain(grain)?];
         ensure!(
-            state.spec.app.is_some() && !state.app.is_blank,
+            state.spec.app().is_some() && !state.app.is_blank,
             "{grain} is no application with data"
         );
         self.versions.updates += 1;
         let version =
             SimVersion { number: self.versions.updates + 1, is_broken: *kind == "broken" };
-        self.change_spec(grain, |spec| spec.app = Some(version.app()))?;
+        self.change_spec(grain, |spec| spec.workload = Workload::Application(version.app()))?;
         Ok(true)
     }
 

@@ -88,7 +88,7 @@ impl Sim {
                 self.change_spec(grain, |spec| {
                     spec.volumes.retain(|it| it.source() != volume.as_str());
                     let is_added = *verb == "mount" && !spec.is_volume();
-                    spec.volumes.extend(is_added.then(|| mount(&volume, &spec.template)));
+                    spec.volumes.extend(is_added.then(|| mount(&volume, &spec.template())));
                 })?;
             }
             ["plug", node] => self.plug(Some(&node.parse()?)),

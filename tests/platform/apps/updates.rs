@@ -104,11 +104,11 @@ async fn refuse_new_major_version(lab: &Lab) -> anyhow::Result<()> {
 /// Lets the tag name another image, in a window that is open all day.
 pub(super) async fn update_by_policy(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
     sh(folder, MOVE_TAG).await?;
-    let before = lab.api.grain("notes").await?.spec.app;
+    let before = lab.api.grain("notes").await?.spec.workload;
     lab.apply(&format!("{}  updates: {{at: '04:00', within: 1d}}\n", policy(2))).await?;
     lab.wait_for_grain("notes", "is updated", |grain| {
         let is_done = grain.status.state == GrainState::Running && grain.status.operation.is_none();
-        is_done && grain.spec.app != before
+        is_done && grain.spec.workload != before
     })
     .await?;
     assert_eq!(release(lab).await?, "moved\n");

@@ -8,7 +8,7 @@ use super::{App, AppNetwork, Incoming, RestartPolicy, Service};
 use crate::api::ImageView;
 use crate::id::Name;
 use crate::image::ImageReference;
-use crate::spec::{Cidr, GrainSpec, Health, Ingress, Protocol};
+use crate::spec::{Cidr, GrainSpec, Health, Ingress, Protocol, Workload};
 
 /// A version of an application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ impl Version {
     /// Returns the version in a spec, if it is that of an application.
     #[must_use]
     pub fn of(spec: &GrainSpec) -> Option<Self> {
-        let App { services, secret, subnet, networks, incoming, .. } = spec.app.clone()?;
+        let App { services, secret, subnet, networks, incoming, .. } = spec.app().cloned()?;
         let (ingress, health) = (spec.ingress.clone(), spec.health.clone());
         Some(Self { services, secret, subnet, networks, incoming, ingress, health })
     }
@@ -43,7 +43,7 @@ impl Version {
     /// Returns whether a spec runs this version.
     #[must_use]
     pub fn is_in(&self, spec: &GrainSpec) -> bool {
-        spec.app.as_ref().is_some_and(|app| {
+        spec.app().is_some_and(|app| {
             (&app.services, &app.secret, app.subnet) == (&self.services, &self.secret, self.subnet)
                 && (&app.networks, &app.incoming) == (&self.networks, &self.incoming)
         })
@@ -52,7 +52,7 @@ impl Version {
     /// Returns the spec with this version, and with all its other settings.
     #[must_use]
     pub fn applied_to(&self, mut spec: GrainSpec) -> GrainSpec {
-        let Some(app) = &mut spec.app else { return spec };
+        let Workload::Application(app) = &mut spec.workload else { return spec };
         if published(&app.services) != published(&self.services) {
             spec.health.clone_from(&self.health);
             if spec.network.is_some() {
@@ -94,7 +94,7 @@ impl GrainSpec {
     /// Returns the data for which the services of an application wait.
     #[must_use]
     pub fn incoming(&self) -> Option<&Incoming> {
-        self.app.as_ref()?.incoming.as_ref()
+        self.app()?.incoming.as_ref()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Validates health checks.
 
 use super::{arguments, interval, truncate};
-use crate::spec::{Check, ExecCheck, GrainSpec, Health, HttpCheck, Probe};
+use crate::spec::{Check, ExecCheck, GrainDocument, Health, HttpCheck, Probe};
 use crate::strict::{Faults, Validate};
 use crate::unit::Span;
 
@@ -14,7 +14,7 @@ const TIMEOUT_MAX: Span = Span::from_secs(300);
 /// Maximum length of the name of a service.
 const SERVICE_LENGTH_MAX: usize = 255;
 
-impl GrainSpec {
+impl GrainDocument {
     /// Adds an error if a check names a service, but the grain is no container.
     pub(super) fn services(&self, faults: &mut Faults) {
         let mut probes = self.health.iter().flat_map(Health::each);

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::health::port;
-use crate::spec::{Egress, GrainSpec, Ingress, NetworkSpec, Ports, Protocol, Range};
+use crate::spec::{Egress, GrainDocument, Ingress, NetworkSpec, Ports, Protocol, Range};
 use crate::strict::{Faults, Validate};
 
 const OPENINGS_MAX: usize = 256;
@@ -11,23 +11,25 @@ const EXCLUDED_MAX: usize = 1024;
 /// An IPv6 pool is at most as large as a usual network.
 const V6_PREFIX_MIN: u8 = 64;
 
-impl GrainSpec {
+impl GrainDocument {
     /// Adds the errors in the network and the firewall rules.
     pub(super) fn addresses(&self, faults: &mut Faults) {
-        if self.networks().next().is_some() && !self.template.is_isolated() {
+        let networks = || self.network.iter().chain(&self.second_network);
+        if networks().next().is_some() && !self.template.is_isolated() {
             let at = if self.network.is_some() { "/network" } else { "/secondNetwork" };
             let detail = "a grain of the template `process` has no network of its own";
             faults.add_with_hint(at, detail, "remove it: the program uses the machine's addresses");
         }
         self.check_second_network(faults);
-        if self.networks().filter(|network| !network.discovery.is_empty()).count() > 1 {
+        if networks().filter(|network| !network.discovery.is_empty()).count() > 1 {
             let detail = "a grain can discover devices in only one network";
             let hint = "remove it here or in `network`";
             faults.add_with_hint("/secondNetwork/discovery", detail, hint);
         }
         let rules = !self.ingress.is_empty() || self.egress != Egress::default_rules();
         // For a program with a name, `routes` has the better hint.
-        let is_named_program = !self.template.is_isolated() && self.hosts().next().is_some();
+        let is_named_program =
+            !self.template.is_isolated() && self.ingress.iter().any(|it| it.host.is_some());
         if self.network.is_none() && rules && !is_named_program {
             let at = if self.ingress.is_empty() { "/egress" } else { "/ingress" };
             let hint = "add for example: network: {name: grains}";

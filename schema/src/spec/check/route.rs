@@ -1,7 +1,7 @@
 //! Validates the names of a grain and the settings of the proxy. Only texts that pass here reach the proxy.
 
 use crate::spec::{
-    Acme, DASHBOARD_PORT, GrainSpec, Ingress, PROXY_SERVICE, Protocol, ProxySpec, RETRY_AFTER,
+    Acme, DASHBOARD_PORT, GrainDocument, Ingress, PROXY_SERVICE, Protocol, ProxySpec, RETRY_AFTER,
     Scheme,
 };
 use crate::strict::{Faults, Validate};
@@ -18,7 +18,7 @@ fn is_plain(text: &str, signs: &str) -> bool {
         && text.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
 }
 
-impl GrainSpec {
+impl GrainDocument {
     /// Adds the errors in the names and in `proxy`.
     pub(super) fn routes(&self, faults: &mut Faults) {
         for (index, rule) in self.ingress.iter().enumerate().filter(|it| it.1.host.is_some()) {

@@ -6,7 +6,8 @@ use super::DISK_MIN;
 use crate::problem::FieldError;
 use crate::spec::app::MountKind;
 use crate::spec::{
-    GrainDevice, GrainSpec, IDS_DEFAULT, Template, VolumeMount, VolumeSpec, is_plain_path,
+    GrainDevice, GrainDocument, GrainSpec, IDS_DEFAULT, Template, VolumeMount, VolumeSpec,
+    is_plain_path,
 };
 use crate::strict::{Faults, Validate, truncate};
 
@@ -39,11 +40,11 @@ impl Validate for VolumeSpec {
     }
 }
 
-impl GrainSpec {
+impl GrainDocument {
     /// Adds the errors in the stored form of a volume.
     pub(super) fn stored_volume(&self, faults: &mut Faults) {
-        let volume = VolumeSpec::from(self);
-        if Self::from(volume.clone()) == *self {
+        let volume = VolumeSpec::from(&GrainSpec::from(self.clone()));
+        if Self::from(GrainSpec::from(volume.clone())) == *self {
             return volume.find_faults(faults);
         }
         let detail = "a volume has no program, and a grain adopts no dataset";

@@ -1,11 +1,11 @@
 //! Validates the tunnel of a grain.
 
-use crate::spec::{GrainSpec, Peers, Protocol, Tunnel, TunnelPort};
+use crate::spec::{GrainDocument, Peers, Protocol, Tunnel, TunnelPort};
 use crate::strict::Faults;
 
 const PORTS_MAX: usize = 64;
 
-impl GrainSpec {
+impl GrainDocument {
     /// Adds the errors in a tunnel of this grain.
     pub(super) fn tunnel_faults(&self, tunnel: &Tunnel, faults: &mut Faults) {
         let Tunnel { endpoint, ports, outbound } = tunnel;

@@ -97,7 +97,7 @@ async fn copy_here(ctx: &Ctx, args: &BackupRestoreArgs, id: &str, folder: &Path)
 async fn restore_files(ctx: &Ctx, args: &BackupRestoreArgs, id: &str) -> Result<()> {
     let name = &args.grain;
     let view: GrainView = ctx.get_object(GRAIN, name).await?;
-    if view.spec.template.is_isolated()
+    if view.spec.is_isolated()
         && !matches!(view.status.state, GrainState::Running | GrainState::Unhealthy)
     {
         return Err(CommandFailure::local_with_hint(

@@ -54,7 +54,7 @@ pub(in crate::cmd) async fn prepare(
     }
     data.announce(ctx, name, spec)?;
     if is_dry {
-        spec.app.iter_mut().for_each(|app| app.incoming = None);
+        spec.app_mut().into_iter().for_each(|app| app.incoming = None);
         return Ok(None);
     }
     if spec.incoming().is_none() {

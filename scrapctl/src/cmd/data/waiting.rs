@@ -28,7 +28,7 @@ impl Data {
         spec: &mut GrainSpec,
         docker_host: Option<String>,
     ) {
-        let Some(app) = &mut spec.app else { return };
+        let Some(app) = spec.app_mut() else { return };
         let new = || Incoming {
             paths: [].into(),
             size: self.size(),
@@ -81,7 +81,7 @@ async fn remove_part(ctx: &Ctx, grain: &GrainView, path: &str) -> Result<()> {
 
 /// Returns whether a service mounts a place below `/volumes`.
 pub(super) fn mounts(grain: &GrainView, place: &str) -> bool {
-    let services = grain.spec.app.iter().flat_map(|it| it.services.values());
+    let services = grain.spec.app().into_iter().flat_map(|it| it.services.values());
     services.flat_map(|it| &it.mounts).any(|it| it.source == place)
 }
 
@@ -120,7 +120,7 @@ pub(in crate::cmd) async fn release(
 ) -> Result<Vec<OperationView>> {
     let mut grain = grain.clone();
     grain.spec.running = running;
-    grain.spec.app.iter_mut().for_each(|app| app.incoming = None);
+    grain.spec.app_mut().into_iter().for_each(|app| app.incoming = None);
     update::submit(ctx, &grain).await
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn run(
     }
     data.pass(ctx, &grain, &mut since).await?;
     let (indexes, mut containers) = (data.indexes(ctx, &grain).await?, source.unchanged()?);
-    let order = grain.spec.app.as_ref().map(|it| it.start_order()).unwrap_or_default();
+    let order = grain.spec.app().map(|it| it.start_order()).unwrap_or_default();
     containers.retain(|it| order.contains(&it.service()));
     containers.sort_by_key(|it| order.iter().position(|service| *service == it.service()));
     journal.disarm(&grain, &containers)?;

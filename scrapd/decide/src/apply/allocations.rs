@@ -46,7 +46,7 @@ impl Allocation {
             });
         }
         super::shared::require_available(cluster, allocation.template, spec)?;
-        if spec.template.is_isolated() {
+        if spec.is_isolated() {
             allocation.ids = Some(ids(cluster, id, held, spec.ids())?);
         }
         if let Some(requested) = &spec.network {
@@ -128,7 +128,7 @@ fn keeps_while_running(grain: &Grain, allocation: &Allocation) -> Result<(), Ref
 
 /// Keeps the first architecture of an application, from which `otherArchitectures` counts.
 fn require_architecture(held: Option<&Grain>, spec: &GrainSpec) -> Result<(), Refusal> {
-    let Some(app) = &spec.app else { return Ok(()) };
+    let Some(app) = spec.app() else { return Ok(()) };
     let before = held.filter(|grain| grain.has_dataset).and_then(|grain| grain.spec.architecture());
     let why = match (before, &app.architecture) {
         (_, None) => {
@@ -151,19 +151,21 @@ fn template(
     spec: &GrainSpec,
 ) -> Result<Option<TemplateId>, Refusal> {
     require_architecture(held, spec)?;
+    let template = spec.template();
     if let Some(grain) = held {
-        if grain.spec.template == spec.template {
+        if grain.spec.template() == template {
             return Ok(grain.template);
         }
         if grain.has_dataset || grain.owner.is_some() {
             let why = format!(
                 "grain {} was created from `{}`, and its template cannot be changed: create another grain and copy the data into it",
-                grain.name, grain.spec.template
+                grain.name,
+                grain.spec.template()
             );
             return Err(Refusal::Invalid { why });
         }
     }
-    let Some(name) = spec.template.name() else { return Ok(None) };
+    let Some(name) = template.name() else { return Ok(None) };
     Ok(Some(cluster.template_named(name).ok_or_else(|| Refusal::not_found("template", name))?.id))
 }
 

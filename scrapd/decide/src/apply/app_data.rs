@@ -87,7 +87,7 @@ pub(super) fn follow_owner(
     base: Option<Mark>,
 ) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
-    if grain.spec.app.is_none() {
+    if grain.spec.app().is_none() {
         return Ok(());
     }
     let architecture = |node: Option<NodeId>| Some(&change.cluster.nodes.get(&node?)?.facts.arch);
@@ -151,7 +151,8 @@ pub(super) fn record_answer(change: &mut StateChange<'_>, id: GrainId) -> Result
     let here = change.cluster.owner_of(change.grain(id)?).map(|owner| owner.facts.arch.clone());
     let Grain { spec, app, .. } = change.grain_mut(id)?;
     (app.is_blank, app.has_foreign_data) = (false, false);
-    if spec.app.is_some() && (app.architecture.is_some() || spec.architecture() != here.as_deref())
+    if spec.app().is_some()
+        && (app.architecture.is_some() || spec.architecture() != here.as_deref())
     {
         app.architecture = here;
     }

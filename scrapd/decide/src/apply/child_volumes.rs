@@ -23,11 +23,8 @@ pub(super) fn create(
     let parent = change.grain(id)?.clone();
     let is_new =
         !parent.has_dataset && parent.children.is_empty() && parent.trashed_until.is_none();
-    let adopt = parent
-        .spec
-        .adopt
-        .as_ref()
-        .filter(|_| is_new && change.cluster.parent_of(&parent).is_none());
+    let adopt =
+        parent.spec.adoption().filter(|_| is_new && change.cluster.parent_of(&parent).is_none());
     let Some(Adoption { node, dataset }) = adopt else { return Ok(Outcome::Unchanged) };
     change.atomically(|change| {
         let mut earlier = Vec::<(GrainId, &FoundChild)>::new();

@@ -117,7 +117,7 @@ fn dataset_created(
     let grain = change.grain_mut(id)?;
     grain.has_dataset = true;
     let is_restored = grain.backups.source.take().is_some();
-    if grain.spec.app.is_some() {
+    if grain.spec.app().is_some() {
         grain.app.is_blank = !is_restored && !matches!(grain.stage, Stage::Cloning { .. });
         grain.app.has_foreign_data |= is_restored;
     }

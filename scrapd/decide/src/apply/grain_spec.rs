@@ -2,7 +2,7 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::id::{GrainId, OperationId};
-use scrap_schema::spec::{GrainSpec, Labels};
+use scrap_schema::spec::{GrainSpec, Labels, Workload};
 
 use super::allocations::Allocation;
 use super::change::{EventSubject, StateChange, unchanged_since};
@@ -49,7 +49,9 @@ fn inherit(
     for mut child in change.cluster.children_of(old).cloned().collect::<Vec<_>>() {
         follow(&mut child.spec.policy, &old.spec.policy, &new.spec.policy);
         follow(&mut child.spec.placement, &old.spec.placement, &new.spec.placement);
-        follow(&mut child.spec.pool, &old.spec.pool, &new.spec.pool);
+        if let Workload::Volume { pool, .. } = &mut child.spec.workload {
+            follow(pool, &old.spec.pool().cloned(), &new.spec.pool().cloned());
+        }
         follow(&mut child.labels, &old.labels, &new.labels);
         let wanted = (&child.labels, &child.annotations, &child.spec);
         update_one(change, (child.id, operation), None, wanted)?;
@@ -118,7 +120,8 @@ fn update_one(
         (false, _) => format!("grain {name} was changed"),
     };
     change.emit_info(EventCode::GrainChanged, EventSubject::grain(id), message);
-    app_data::remove_unused_secrets(change, replaced.app.and_then(|app| app.secret).as_slice());
+    let secret = replaced.app().and_then(|app| app.secret.clone());
+    app_data::remove_unused_secrets(change, secret.as_slice());
     let operation = version.is_some().then_some(operation);
     if let Some((operation, version)) = operation.zip(version) {
         updates::start(change, id, operation, version)?;

@@ -273,7 +273,7 @@ pub(super) fn restart_outdated(change: &mut StateChange<'_>) {
 pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> Result<(), Refusal> {
     let grain = change.grain(id)?;
     let (name, severity) = (grain.name.clone(), severity_of_removal(grain));
-    let message = match &grain.spec.adopt {
+    let message = match grain.spec.adoption() {
         Some(it) => format!(
             "volume {name} was released: node {} keeps dataset {}, and all copies are deleted",
             it.node, it.dataset
@@ -283,7 +283,7 @@ pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> R
             grain.title()
         ),
     };
-    let of_app = app_data::secrets_of(grain).filter(|_| grain.spec.app.is_some());
+    let of_app = app_data::secrets_of(grain).filter(|_| grain.spec.app().is_some());
     let secrets: Vec<Name> = of_app.cloned().collect();
     let sources: Vec<Name> = grain.source_secrets().collect();
     change.cluster.grains.remove(&id);

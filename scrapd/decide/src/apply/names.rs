@@ -3,6 +3,7 @@
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::operation::Work;
+use scrap_schema::spec::Adoption;
 
 use super::change::{EventSubject, StateChange};
 use super::operation_record::rename_targets;
@@ -91,8 +92,10 @@ pub(super) fn rename_node(
         grain.generation = grain.generation.saturating_add(1);
         grain.modified = index;
     }
-    for volume in change.grain_ids(|it| it.spec.adopt.as_ref().is_some_and(|it| it.node == *from)) {
-        change.grain_mut(volume)?.spec.adopt.iter_mut().for_each(|it| it.node = to.clone());
+    for volume in change.grain_ids(|it| it.spec.adoption().is_some_and(|it| it.node == *from)) {
+        let spec = &mut change.grain_mut(volume)?.spec;
+        let renamed = spec.adoption().map(|it| Adoption { node: to.clone(), ..it.clone() });
+        spec.replace_adoption(renamed);
     }
     rename_targets(change, |work| matches!(work, Work::Drain { node } if *node == id), to);
     let message = format!("node {from} was renamed to {to}");

@@ -211,7 +211,7 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
     }
     let grain = change.grain_mut(id)?;
     if let (Stage::Restoring { snapshot, .. }, Some(_), None) =
-        (&grain.stage, &grain.spec.app, &grain.backups.source)
+        (&grain.stage, grain.spec.app(), &grain.backups.source)
     {
         grain.app.interrupted_restore = Some(*snapshot);
     }
@@ -348,7 +348,7 @@ pub(super) fn fail_stuck_operation(
     let moved = moved.filter(|_| change.cluster.all_run(DaemonVersion::V0_1_1));
     let loss = moved.and_then(|grain| grain.last_failover.as_ref()?.loss.clone());
     // A volume that cannot adopt its dataset has nothing to keep.
-    let adopts = |it: &&Grain| it.spec.adopt.is_some() && !it.has_dataset;
+    let adopts = |it: &&Grain| it.spec.adoption().is_some() && !it.has_dataset;
     let unadopted =
         grain.filter(adopts).filter(|it| super::shared::require_unused(change.cluster, it).is_ok());
     let mut never_was = unadopted.map(|it| it.id);

@@ -49,9 +49,9 @@ pub(super) fn is_jail(cluster: &Cluster, template: Option<TemplateId>) -> bool {
 
 /// Refuses a new volume whose dataset is on an unknown node, or belongs to another volume.
 pub(super) fn require_adoptable(cluster: &Cluster, spec: &GrainSpec) -> Result<(), Refusal> {
-    let Some(adopt) = &spec.adopt else { return Ok(()) };
+    let Some(adopt) = spec.adoption() else { return Ok(()) };
     cluster.node_named(&adopt.node).ok_or_else(|| Refusal::no_node(&adopt.node))?;
-    match cluster.grains.values().find(|it| it.spec.adopt == spec.adopt) {
+    match cluster.grains.values().find(|it| it.spec.adoption() == Some(adopt)) {
         Some(other) => Err(Refusal::in_use("dataset", &adopt.dataset, other.display_name())),
         None => Ok(()),
     }
@@ -69,13 +69,15 @@ pub(super) fn with_origin(held: &Grain, spec: &GrainSpec) -> Result<GrainSpec, R
             hint: "choose another name".to_owned(),
         });
     }
-    if spec.adopt.is_some() && spec.adopt != held.spec.adopt {
+    if spec.adoption().is_some() && spec.adoption() != held.spec.adoption() {
         return Err(Refusal::Impossible {
             why: format!("volume `{name}` has its data already, so it cannot adopt this dataset"),
             hint: "remove `adopt`, or choose another name".to_owned(),
         });
     }
-    Ok(GrainSpec { adopt: held.spec.adopt.clone(), ..spec.clone() })
+    let mut spec = spec.clone();
+    spec.replace_adoption(held.spec.adoption().cloned());
+    Ok(spec)
 }
 
 /// Refuses an update whose trial could not start, because a volume is on another node.
@@ -192,7 +194,7 @@ pub(super) fn record_offer(
 #[cfg(test)]
 mod tests {
     use scrap_schema::command::Command;
-    use scrap_schema::spec::{Adoption, Template};
+    use scrap_schema::spec::{Adoption, Workload};
     use scrap_schema::time::Timestamp;
 
     use crate::fixture::{TestCluster, WEB};
@@ -204,7 +206,7 @@ mod tests {
         let adopt_on = |state: &mut TestCluster, node: &str| {
             let spec = &mut state.cluster.grains.get_mut(&WEB).unwrap().spec;
             let adoption = Adoption { node: node.parse().unwrap(), dataset: "tank/a".to_owned() };
-            (spec.template, spec.adopt) = (Template::Volume, Some(adoption));
+            spec.workload = Workload::Volume { pool: None, adopt: Some(adoption) };
         };
         adopt_on(&mut state, "n2");
         let refusal = state.apply_refused(trash()).to_string();

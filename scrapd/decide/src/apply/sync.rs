@@ -143,7 +143,7 @@ fn why_unsupported(cluster: &Cluster, spec: &GrainSpec) -> Option<&'static str> 
             it.name == *template && Some(it.os.as_str()) == RuntimeKind::Jail.runs_systems_of()
         })
     };
-    match spec.workload() {
+    match &spec.workload {
         Workload::Process { .. } => {
             Some("a program of the template `process` shares the network of its node")
         }

@@ -384,7 +384,9 @@ fn failover_end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) ->
 }
 
 fn adopts_children(view: PlannerInput<'_>, volume: &Grain) -> bool {
-    view.cluster.children_of(volume).any(|it| it.spec.adopt.is_some() && it.operation.is_some())
+    view.cluster
+        .children_of(volume)
+        .any(|it| it.spec.adoption().is_some() && it.operation.is_some())
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ fn result(update: &Operation, grain: &Grain) -> Summary {
 
 /// Returns a remark about the services for which the spec has neither a health check nor a TCP port.
 pub(crate) fn unchecked(grain: &Grain) -> String {
-    let services = grain.spec.app.iter().flat_map(|app| &app.services);
+    let services = grain.spec.app().into_iter().flat_map(|app| &app.services);
     let names: Vec<&str> =
         services.filter(|(_, it)| !it.is_checked()).map(|(name, _)| name.as_str()).collect();
     if names.is_empty() {

@@ -13,7 +13,7 @@ use crate::state::rules::{snapshot_before, undo_snapshot};
 
 pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let GrainContext { me, cluster, grain, .. } = context;
-    let Some(app) = &grain.spec.app else { return };
+    let Some(app) = grain.spec.app() else { return };
     if let Some(pending) = &grain.app.pending {
         let may_start = context.holds_head() || grain.receives(me) && can_run(cluster, grain, me);
         if may_start && !pending.prepared.contains(&me) {
@@ -35,7 +35,7 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
 /// Returns whether an update that needs its snapshot can pause the grain instead of stopping it.
 pub(super) fn may_pause(context: GrainContext<'_>) -> bool {
     let grain = context.grain;
-    let Some((app, pending)) = grain.spec.app.as_ref().zip(grain.app.pending.as_ref()) else {
+    let Some((app, pending)) = grain.spec.app().zip(grain.app.pending.as_ref()) else {
         return false;
     };
     let has_several_services = app.services.len().max(pending.version.services.len()) > 1;

@@ -34,7 +34,7 @@ pub fn accepts_files_at_rest(
     grain: GrainId,
 ) -> bool {
     let is_at_rest = cluster.grains.get(&grain).is_some_and(|grain| {
-        let is_free = match grain.spec.workload() {
+        let is_free = match &grain.spec.workload {
             Workload::Process { .. } | Workload::Application(_) => {
                 !GrainContext::new(me, cluster, host, now, grain).is_alive()
             }

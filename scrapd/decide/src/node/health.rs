@@ -12,7 +12,7 @@ const UNHEALTHY_AFTER: u32 = 3;
 
 /// Returns whether a supervisor in the grain checks its services, and restarts each alone.
 fn has_supervisor(context: GrainContext<'_>) -> bool {
-    match context.grain.spec.workload() {
+    match &context.grain.spec.workload {
         Workload::Application(_) => true,
         Workload::Process { .. } | Workload::System { .. } | Workload::Volume { .. } => false,
     }

@@ -52,7 +52,7 @@ fn repeated_failure(context: GrainContext<'_>) -> Option<Command> {
         [ActionLock::Snapshots(grain), ActionLock::Dataset(grain)]
     } else if context.data.is_none()
         && (matches!(operation.work, Work::Clone { .. } | Work::Fork { .. })
-            || context.grain.spec.adopt.is_some() && !context.grain.has_dataset)
+            || context.grain.spec.adoption().is_some() && !context.grain.has_dataset)
     {
         // The new grain has no data yet, so it is removed with its operation.
         [ActionLock::Dataset(grain); 2]
@@ -172,7 +172,7 @@ fn completed_work(context: GrainContext<'_>) -> Option<Command> {
         let before = data.last_for(operation)?.clone();
         let restored = data.snapshots.iter().find(|it| it.guid == snapshot);
         let restored =
-            restored.filter(|_| context.grain.spec.app.is_some()).map(|it| it.name.clone());
+            restored.filter(|_| context.grain.spec.app().is_some()).map(|it| it.name.clone());
         return Some(Command::GrainRestored { grain, epoch, operation, before, restored });
     }
     None

@@ -36,7 +36,7 @@ const EVERY_WITHOUT_COPIES: Span = Span::from_secs(60 * 60);
 pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let Some(data) = context.data else { return };
     // The first copy would compete with the first start of a container for the disk.
-    let is_new_system = context.grain.is_new() && context.grain.spec.template.is_isolated();
+    let is_new_system = context.grain.is_new() && context.grain.spec.is_isolated();
     if is_new_system && context.is_being_started(actions) {
         return;
     }

@@ -70,7 +70,7 @@ impl Loads<'_> {
         let placed = volumes
             .filter_map(|it| Some((it, self.node_of(it).or_else(|| adopting_node(cluster, it))?)));
         let size = |it: &Grain| {
-            (reported_size(&self.candidates, it), it.spec.adopt.is_some(), Reverse(it.id))
+            (reported_size(&self.candidates, it), it.spec.adoption().is_some(), Reverse(it.id))
         };
         placed.max_by_key(|(it, _)| size(it)).map(|(_, node)| node)
     }

@@ -43,7 +43,7 @@ pub(crate) fn template_for<'a>(
     grain: Option<&Grain>,
     spec: &GrainSpec,
 ) -> Option<&'a TemplateState> {
-    let by_name = || spec.template.name().and_then(|name| cluster.template_named(name));
+    let by_name = || cluster.template_named(spec.template().name()?);
     grain.and_then(|grain| cluster.template_of(grain)).or_else(by_name)
 }
 
@@ -70,7 +70,7 @@ pub(super) fn lacks_platform(
     template: Option<&TemplateState>,
     facts: &NodeFacts,
 ) -> Option<Unfit> {
-    match spec.workload() {
+    match &spec.workload {
         Workload::Process { .. } => {
             (!facts.runtimes.contains(&RuntimeKind::Process)).then_some(Unfit::Template)
         }
@@ -103,7 +103,7 @@ fn lacks_system(os: &str, facts: &NodeFacts) -> Option<Unfit> {
 
 /// Describes the node that a grain needs: ``a node with `runtime = "lxc"` on x86_64``.
 pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
-    let (os, arch) = match grain.spec.workload() {
+    let (os, arch) = match &grain.spec.workload {
         Workload::System { .. } => {
             let template = template_for(cluster, Some(grain), &grain.spec);
             template.map(|it| (it.os.as_str(), &it.arch)).unzip()
@@ -144,7 +144,7 @@ pub(crate) fn platform_hint(cluster: &Cluster, grain: &Grain) -> Option<String> 
             .then(|| format!("no node with a copy can run it: bring node {owner} back{detour}"));
     }
     let has_others = cluster.present_nodes().any(|node| Some(node.id) != grain.owner);
-    let has_template = grain.spec.template.name().is_none()
+    let has_template = grain.spec.template().name().is_none()
         || template_for(cluster, Some(grain), &grain.spec).is_some();
     let other = if grain.owner.is_some() { "other " } else { "" };
     (has_others && has_template && !runs_elsewhere(cluster, grain))

@@ -42,7 +42,7 @@ impl NodeCandidate<'_> {
 
     /// Returns the pool that a volume prefers, if the node has it.
     pub(super) fn preferred_pool<'a>(&self, spec: &'a GrainSpec) -> Option<&'a Name> {
-        spec.pool.as_ref().filter(|name| self.report.is_some_and(|it| it.pools.contains_key(name)))
+        spec.pool().filter(|name| self.report.is_some_and(|it| it.pools.contains_key(name)))
     }
 }
 

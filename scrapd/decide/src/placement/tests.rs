@@ -2,11 +2,11 @@
 
 use scrap_schema::id::{GrainId, Name, NodeId, TemplateId};
 use scrap_schema::node::{NodeRole, PoolFacts, PoolState, RuntimeKind, VolumePool};
-use scrap_schema::spec::{GrainNetwork, Labels};
+use scrap_schema::spec::{GrainNetwork, Labels, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use super::{Loads, PlacementPurpose, PlacementRequest, Ranking, place};
-use crate::fixture::{TestCluster, WEB, add_template, copy};
+use crate::fixture::{TestCluster, WEB, add_template, copy, system_of};
 use crate::state::cluster::{Grain, Node};
 
 fn labels(text: &str) -> Labels {
@@ -109,7 +109,7 @@ fn from_template(world: &mut TestCluster) {
     world.apply_ok(add_template(template, "debian-13"));
     let grain = grain(world, WEB);
     grain.template = Some(template);
-    grain.spec.template = "debian-13".parse().unwrap();
+    grain.spec.workload = system_of("debian-13");
 }
 
 #[test]
@@ -176,7 +176,8 @@ fn volume_is_measured_against_the_pool_that_would_store_it() {
     let with = |preferred: &'static str, state, free: u64, is_there: bool| {
         move |world: &mut TestCluster| {
             let spec = &mut grain(world, WEB).spec;
-            (spec.pool, spec.resources.disk) = (preferred.parse().ok(), Bytes(2 * TIB));
+            spec.workload = Workload::Volume { pool: preferred.parse().ok(), adopt: None };
+            spec.resources.disk = Bytes(2 * TIB);
             node(world, 2).facts.disk = Bytes(TIB);
             world.report(2, [].into());
             let storage = PoolFacts { state, free: Bytes(free * TIB), ..PoolFacts::default() };

@@ -81,7 +81,7 @@ pub(super) async fn start(
     begin_start(local, &desired, index).await;
     host.datasets.ensure_head_mounted(grain).await?;
     let attached = shared::attach(local, &desired).await?;
-    let (command, mut mounts) = match desired.spec.workload() {
+    let (command, mut mounts) = match &desired.spec.workload {
         Workload::Process { command } | Workload::System { command, .. } => {
             (command.to_vec(), Vec::new())
         }
@@ -148,7 +148,7 @@ pub(super) async fn deliver_secrets(
 ) -> Result<Option<PathBuf>, BoxError> {
     let place = &local.host.secrets;
     let root = local.consensus.read(|cluster| id_range(cluster, grain.id)).map(|ids| ids.base);
-    Ok(match (grain.spec.secrets.is_empty(), &grain.spec.app) {
+    Ok(match (grain.spec.secrets.is_empty(), grain.spec.app()) {
         (true, None) => None,
         (true, Some(_)) => Some(place.write_grain(grain.id, root, &BTreeMap::new())?),
         (false, _) => Some(secrets::deliver(&local.certificates, place, grain.id, root).await?),
@@ -162,7 +162,7 @@ fn environment(
     epoch: Epoch,
     secrets: Option<PathBuf>,
 ) -> BTreeMap<String, String> {
-    let (grain, is_isolated) = (desired.id, desired.spec.template.is_isolated());
+    let (grain, is_isolated) = (desired.id, desired.spec.is_isolated());
     let data = local.host.datasets.path(grain);
     let mut env = desired.spec.env.clone();
     let instance_env = [

@@ -65,7 +65,7 @@ fn check(
     let has_device =
         |source: &_| has.is_some_and(|it| it.devices.iter().any(|it| it.source == *source));
     let device = wanted.devices.iter().find(|it| !has_device(&it.source));
-    let adopted = wanted.adopt.as_ref().filter(|_| has.is_none());
+    let adopted = wanted.adoption().filter(|_| has.is_none());
     let had = |rule| has.is_some_and(|it| it.proxy.is_some() && it.ingress.contains(rule));
     let is_new_dashboard =
         wanted.proxy.is_some() && wanted.ingress.iter().any(|it| it.host.is_some() && !had(it));

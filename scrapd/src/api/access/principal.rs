@@ -202,11 +202,11 @@ impl Principal {
             return refuse("set `discovery: [dhcp]`", "do it");
         }
         // Images have no labels, and nodes contact their registries.
-        let present = || has.iter().flat_map(|it| &it.app).flat_map(|app| app.services.values());
+        let present = || has.iter().filter_map(|it| it.app()).flat_map(|app| app.services.values());
         let is_new = |it: &Service| {
             !present().any(|old| (&old.image, &old.digest) == (&it.image, &it.digest))
         };
-        if spec.app.iter().flat_map(|app| app.services.values()).any(is_new) {
+        if spec.app().into_iter().flat_map(|app| app.services.values()).any(is_new) {
             return refuse("add images to them", "do it");
         }
         Ok(())

@@ -171,7 +171,7 @@ fn plan_restore(
                 .to_owned(),
         });
         let version = "give its services the variables and the images of that time";
-        steps.extend(grain.spec.app.as_ref().map(|_| version.to_owned()));
+        steps.extend(grain.spec.app().map(|_| version.to_owned()));
         steps.extend(grain.should_run().then(|| "start it again".to_owned()));
         steps.extend(unchanged_volumes(&grain.spec, "this"));
         steps.extend(unrestored_children(&grain.children));

@@ -202,7 +202,7 @@ fn updates(grain: &Grain) -> Option<UpdatesView> {
             }
         }
     }
-    let running = &grain.spec.app.as_ref()?.services;
+    let running = &grain.spec.app()?.services;
     kept_images.retain(|kept| running.values().all(|it| it.digest != kept.digest));
     let undone = grain
         .app

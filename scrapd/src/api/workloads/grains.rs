@@ -387,7 +387,7 @@ pub(crate) fn removal_plan(
     node_names.extend(grain.receivers().into_iter().map(|node| input.cluster.node_name(node)));
     let node_names =
         if node_names.is_empty() { "none yet".to_owned() } else { node_names.join(", ") };
-    if let Some(Adoption { node, dataset }) = &grain.spec.adopt {
+    if let Some(Adoption { node, dataset }) = grain.spec.adoption() {
         let when = if purge { "" } else { "when it leaves the trash, " };
         let state = if grain.owner == adopting_node(input.cluster, grain) {
             "its present files"
@@ -397,7 +397,7 @@ pub(crate) fn removal_plan(
         steps.push(format!("{when}give dataset {dataset} back on node {node}, with {state} and with the snapshots and datasets that SCRAP did not create"));
     }
     if purge {
-        steps.push(match grain.spec.adopt {
+        steps.push(match grain.spec.adoption() {
             Some(_) => "delete the copies on other nodes, and the snapshots of SCRAP, permanently"
                 .to_owned(),
             None => format!("delete its data and copies permanently: {node_names}"),

@@ -114,8 +114,7 @@ pub(crate) async fn save(
     let query = QueryParams::of(request.uri(), &["service"])?;
     let (grain, name, request) = route_to_owner(&api, &name, request).await?;
     let (local, wanted) = (api.daemon.local_node(), query.text("service").unwrap_or_default());
-    let service =
-        api.read(|it| it.grains.get(&grain)?.spec.app.as_ref()?.services.get(wanted).cloned());
+    let service = api.read(|it| it.grains.get(&grain)?.spec.app()?.services.get(wanted).cloned());
     let service = service.ok_or_else(|| {
         ApiError::not_found("service", short(wanted))
             .hint(format!("list them: scrapctl services {name}"))
@@ -160,7 +159,8 @@ pub(crate) async fn prune(api: Api, request: ApiRequest) -> ApiResult {
     responses((status = 200, description = "The result for each service. Empty for a grain that is no application", body = [NewerImagesView])))]
 pub(crate) async fn newer(api: Api, Named(name): Named, head: Head) -> ApiResult {
     head.query(&["stale"])?;
-    let app = api.read(|cluster| find_grain(cluster, &name).map(|grain| grain.spec.app.clone()))?;
+    let app =
+        api.read(|cluster| find_grain(cluster, &name).map(|grain| grain.spec.app().cloned()))?;
     let (app, local) = (app.unwrap_or_default(), api.daemon.local_node());
     let asked = app.services.iter().map(|(name, it)| images::newer(&local, name, it, &app));
     Ok(api.json(join_all(asked).await))

@@ -143,7 +143,7 @@ pub(crate) async fn release(api: Api, Named(name): Named, request: ApiRequest) -
 fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> {
     let name = &volume.name;
     let refuse = |why: String, hint: String| Err(Refusal::Impossible { why, hint });
-    let (Some(adopt), Some(node)) = (&volume.spec.adopt, adopting_node(cluster, volume)) else {
+    let (Some(adopt), Some(node)) = (volume.spec.adoption(), adopting_node(cluster, volume)) else {
         let hint = format!(
             "copy its files with `scrapctl pull {name}:/ FOLDER`, or remove it with `scrapctl volume rm {name}`"
         );
@@ -166,7 +166,7 @@ fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> 
     if let Some(above) = cluster
         .grains
         .values()
-        .find(|it| it.spec.adopt.as_ref().is_some_and(is_above))
+        .find(|it| it.spec.adoption().is_some_and(is_above))
         .filter(|_| cluster.parent_of(volume).is_none())
     {
         let why = format!("the parent of dataset {} is volume `{}`", adopt.dataset, above.name);

@@ -119,8 +119,9 @@ impl Recovery<'_> {
         datasets: &[&FoundGrain],
         found: &BTreeMap<NodeId, FoundDatasets>,
     ) -> Result<(), BackupError> {
-        let name = description.record.definition.spec.template.name();
-        let Some(name) = name.filter(|name| self.read(|it| it.template_named(name).is_none()))
+        let template = description.record.definition.spec.template();
+        let Some(name) =
+            template.name().filter(|name| self.read(|it| it.template_named(name).is_none()))
         else {
             return Ok(());
         };

@@ -50,7 +50,7 @@ pub(super) fn of_nodes(cluster: &Cluster) -> BTreeSet<String> {
 fn needed(cluster: &Cluster) -> Vec<(Service, String)> {
     let (all, mut needed) = (of_nodes(cluster), Vec::new());
     for grain in cluster.grains.values().filter(|grain| grain.trashed_until.is_none()) {
-        let Some(app) = grain.spec.app.as_ref().filter(|app| app.pull_secret.is_some()) else {
+        let Some(app) = grain.spec.app().filter(|app| app.pull_secret.is_some()) else {
             continue;
         };
         let own = grain.app.architecture.as_ref().or(app.architecture.as_ref());

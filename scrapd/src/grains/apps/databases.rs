@@ -96,7 +96,7 @@ pub(crate) async fn require_same_major(
     new: &Version,
 ) -> Result<(), BoxError> {
     for (name, service) in &new.services {
-        let old = grain.spec.app.as_ref().and_then(|app| app.services.get(name));
+        let old = grain.spec.app().and_then(|app| app.services.get(name));
         if old.is_some_and(|old| (&old.digest, &old.mounts) == (&service.digest, &service.mounts)) {
             continue;
         }
@@ -147,7 +147,7 @@ pub(super) async fn conversions(
 ) -> Result<BTreeMap<String, Service>, BoxError> {
     let (mut all, previous) =
         (BTreeMap::new(), grain.next_version().filter(|_| grain.app.pending.is_none()));
-    for (name, new) in grain.spec.app.iter().flat_map(|app| &app.services) {
+    for (name, new) in grain.spec.app().into_iter().flat_map(|app| &app.services) {
         let old =
             previous.and_then(|it| it.services.get(name)).filter(|it| it.digest != new.digest);
         let Some(old) = old else { continue };

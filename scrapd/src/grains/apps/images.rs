@@ -208,7 +208,7 @@ pub(super) async fn prune_regularly(local: Arc<LocalNode>, shutdown: Cancellatio
 fn needed_images(cluster: &Cluster) -> Vec<Digest> {
     let backed_up = cluster.series.values().map(|series| &series.record.definition.spec);
     let specs = cluster.grains.values().map(|grain| &grain.spec).chain(backed_up);
-    let services = specs.flat_map(|spec| &spec.app).flat_map(|app| app.services.values());
+    let services = specs.filter_map(|spec| spec.app()).flat_map(|app| app.services.values());
     let kept = cluster.grains.values().flat_map(|grain| grain.kept_versions());
     let services = services.chain(kept.flat_map(|version| version.services.values()));
     let restores = cluster.grains.values().filter_map(awaited_backup);

@@ -57,7 +57,7 @@ pub(super) fn of_app(
 /// can be public.
 pub(super) fn of_service(local: &LocalNode, service: &Service, image: &ImageReference) -> Logins {
     let with_service = |grain: &Grain| {
-        let app = grain.spec.app.as_ref().filter(|app| app.pull_secret.is_some())?;
+        let app = grain.spec.app().filter(|app| app.pull_secret.is_some())?;
         let has = |services: &&BTreeMap<String, Service>| services.values().any(|it| it == service);
         let mut versions =
             [&app.services].into_iter().chain(grain.kept_versions().map(|it| &it.services));
@@ -71,7 +71,7 @@ pub(super) fn of_service(local: &LocalNode, service: &Service, image: &ImageRefe
 /// a login from an image that has moved to another registry, and from clients that do not report several registries.
 fn is_used_elsewhere(cluster: &Cluster, secret: &Name, image: &ImageReference) -> bool {
     let apps = cluster.grains.values().filter(|grain| grain.trashed_until.is_none());
-    let apps = apps.filter_map(|grain| grain.spec.app.as_ref());
+    let apps = apps.filter_map(|grain| grain.spec.app());
     let users = apps.filter(|app| app.pull_secret.as_ref() == Some(secret)).map(App::registries);
     let users: Vec<_> = users.filter(|registries| !registries.is_empty()).collect();
     !users.is_empty() && !users.contains(&BTreeSet::from([image.registry.clone()]))

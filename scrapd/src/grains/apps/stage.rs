@@ -55,7 +55,7 @@ pub(crate) async fn stage_next(
     devices: &[Device],
 ) -> Result<(), BoxError> {
     let _lock = local.host.apps.lock(next.id).await;
-    let app = next.spec.app.clone().unwrap_or_default();
+    let app = next.spec.app().cloned().unwrap_or_default();
     let plan = plan(local, next, &Wanted { app, ..Wanted::read(local, next.id)? }, devices).await?;
     Ok(app::write_next_plan(&local.host.apps.folder(next.id), &plan)?)
 }
@@ -89,7 +89,8 @@ async fn plan(
     let epoch = wanted.owned.unwrap_or_default();
     let restored = local.agent.with(|state| state.facts.data.get(&grain.id)?.restored);
     // The secret of the application has the variables of all its services.
-    let private = grain.spec.app.iter().chain([&wanted.app]).flat_map(|app: &App| &app.secret);
+    let private =
+        grain.spec.app().into_iter().chain([&wanted.app]).flat_map(|app: &App| &app.secret);
     let private: Vec<_> = private.collect();
     let secrets = grain.spec.secrets.iter().filter(|name| !private.contains(name));
     let mut plan = Plan {
@@ -114,19 +115,15 @@ async fn plan(
 fn container_hash(grain: &Grain) -> String {
     // All fields are listed, so that a new one needs a decision here.
     let GrainSpec {
-        template,
-        command,
+        workload: _,
         env,
         network,
         second_network,
         volumes,
         devices,
         proxy,
-        app: _,
         secrets: _,
         resources: _,
-        adopt: _,
-        pool: _,
         ingress: _,
         egress: _,
         tunnel: _,
@@ -137,6 +134,7 @@ fn container_hash(grain: &Grain) -> String {
         backup: _,
         running: _,
     } = &grain.spec;
+    let (template, command) = (grain.spec.template(), grain.spec.command());
     let own = (&grain.name, grain.spec.stop_timeout());
     let all = (own, template, command, env, network, second_network, volumes, devices, proxy);
     blake3::hash(format!("{all:?}").as_bytes()).to_string()

@@ -57,7 +57,7 @@ fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<
     let is_due = |grain: &&Grain| {
         let is_running = grain.is_free() && grain.should_run() && grain.started.is_some();
         let window = || cluster.policy_of(grain).updates.as_ref()?.open_since(now);
-        grain.spec.app.is_some()
+        grain.spec.app().is_some()
             && is_running
             && grain.maintenance.is_none()
             && !grain.backups.is_test
@@ -71,7 +71,7 @@ fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<
 /// Pulls the present images of the tags, and begins an update if they are neither the running nor the undone ones.
 async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     let mut spec = grain.spec.clone();
-    let Some(app) = &mut spec.app else { return Ok(()) };
+    let Some(app) = spec.app_mut() else { return Ok(()) };
     let (before, own) = (app.clone(), grain.app.architecture.clone().or(app.architecture.clone()));
     for service in app.services.values_mut() {
         let pinned = pin_current(local, &before, service, own.clone()).await;

@@ -50,9 +50,9 @@ pub(super) fn begin(
     match definition {
         Some(definition) => {
             let spec = source.backup.with_own_images(definition.spec.clone());
-            let spec = crate::apply::hosts::without_taken(change.cluster, grain, spec);
-            let definition =
-                GrainDefinition { spec: GrainSpec { adopt: None, ..spec }, ..definition.clone() };
+            let mut spec = crate::apply::hosts::without_taken(change.cluster, grain, spec);
+            spec.replace_adoption(None);
+            let definition = GrainDefinition { spec, ..definition.clone() };
             create(change, operation, grain, &definition, &record)?;
         }
         None => {
@@ -104,7 +104,7 @@ fn require_restorable(
     let (grain, target) = (change.grain(grain)?, &source.target);
     let (name, backed_up) = (&grain.name, &record.definition.spec);
     let as_new = format!("restore it as a new grain: scrapctl backup restore {name} --as NEW");
-    if backed_up.template.is_isolated() != grain.spec.template.is_isolated()
+    if backed_up.is_isolated() != grain.spec.is_isolated()
         || backed_up.is_volume() != grain.is_volume()
         || backed_up.architecture() != grain.spec.architecture()
         || backed_up.ids() > grain.spec.ids()
@@ -193,9 +193,9 @@ pub(super) fn adopt(
     }
     // The node of an adopted dataset may not be a member yet.
     let mut definition = record.definition.clone();
-    let adopt = definition.spec.adopt.take();
+    let adopt = definition.spec.replace_adoption(None);
     create_successor(change, operation, id, &definition, record)?;
-    change.grain_mut(id)?.spec.adopt = adopt;
+    change.grain_mut(id)?.spec.replace_adoption(adopt);
     let armed = change.cluster.needs_lease_on(change.grain(id)?, Some(node));
     let grain = change.grain_mut(id)?;
     (grain.owner, grain.epoch, grain.stage) = (Some(node), epoch.next(), Stage::Stable);

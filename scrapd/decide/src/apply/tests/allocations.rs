@@ -7,7 +7,7 @@ use scrap_schema::spec::{GrainNetwork, GrainSpec, NetworkSpec};
 use scrap_schema::time::Timestamp;
 use serde_json::{Value, json};
 
-use crate::fixture::{TestCluster, add_template, text};
+use crate::fixture::{TestCluster, add_template, system_of, text};
 use crate::state::check::check_invariants;
 use crate::state::cluster::IDS_FIRST;
 
@@ -24,7 +24,7 @@ fn put(name: &str, spec: Value) -> Command {
 fn system(name: &str, requested: Value) -> GrainDefinition {
     let plain = text(name);
     let network: Option<GrainNetwork> = serde_json::from_value(requested).unwrap();
-    let spec = GrainSpec { template: "debian-13".parse().unwrap(), network, ..plain.spec };
+    let spec = GrainSpec { workload: system_of("debian-13"), network, ..plain.spec };
     GrainDefinition { spec, ..plain }
 }
 
@@ -280,7 +280,7 @@ fn template_of_grain_with_data_cannot_change() {
     let alpine = |world: &mut TestCluster| {
         let mut command = update(1, Value::Null);
         if let Command::UpdateGrain { spec, .. } = &mut command {
-            spec.template = "alpine".parse().unwrap();
+            spec.workload = system_of("alpine");
         }
         world.try_apply(command)
     };
@@ -294,7 +294,7 @@ fn template_of_grain_with_data_cannot_change() {
     if let Command::CreateGrain { grain, operation, definition } = &mut new {
         (*grain, *operation) = (GrainId(2), OperationId(2));
         definition.name = "other".parse().unwrap();
-        definition.spec.template = "gentoo".parse().unwrap();
+        definition.spec.workload = system_of("gentoo");
     }
     assert_eq!(world.apply_refused(new).to_string(), "there is no template `gentoo`");
 }

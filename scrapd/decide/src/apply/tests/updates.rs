@@ -3,7 +3,7 @@
 use scrap_schema::command::{ApplyItem, Command};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Work};
-use scrap_schema::spec::GrainSpec;
+use scrap_schema::spec::{GrainSpec, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::AT;
@@ -48,12 +48,16 @@ fn update_is_refused_after_a_concurrent_change() {
     ));
 }
 
+fn process(program: &str) -> Workload {
+    Workload::Process { command: vec![program.to_owned()] }
+}
+
 /// Only nodes of version 0.1.0 restart a grain to change its limits.
 #[test]
 fn changed_settings_restart_the_grain_as_previewed() {
     type Change = fn(&mut GrainSpec);
     let changes: [(&'static str, Change, [bool; 2]); 7] = [
-        ("/spec/command", |spec| spec.command.push("-v".to_owned()), [true, true]),
+        ("/spec/command", |spec| spec.workload = process("other"), [true, true]),
         ("/spec/env", |spec| drop(spec.env.insert("A".into(), "b".into())), [true, true]),
         ("/spec/resources/memory", |spec| spec.resources.memory = Bytes(9 << 20), [false, true]),
         ("/spec/resources/cpu", |spec| spec.resources.cpu = MilliCpu(3000), [false, true]),
@@ -138,7 +142,7 @@ fn restart_waits_until_no_operation_works_on_the_grain() {
 /// Applies the manifest of the grain with another program. Returns the operation that the client follows.
 fn apply(world: &mut TestCluster, program: &str) -> Option<(OperationId, Work)> {
     let mut definition = text("web");
-    definition.spec.command = vec![program.to_owned()];
+    definition.spec.workload = process(program);
     let operation = OperationId(9_000 + u128::from(world.cluster.index));
     let items = vec![ApplyItem::Grain { new_id: GrainId(9), operation, definition }];
     let (prune, keep_until, unchanged_after) = (None, AT, None);

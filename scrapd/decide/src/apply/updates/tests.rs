@@ -6,7 +6,7 @@ use scrap_schema::id::NodeId;
 use scrap_schema::image::{Digest, PinnedImage};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::spec::app::{App, Incoming, Service};
-use scrap_schema::spec::{Ingress, Template};
+use scrap_schema::spec::{Ingress, Workload};
 use scrap_schema::time::Timestamp;
 
 use super::*;
@@ -29,13 +29,13 @@ fn cluster() -> TestCluster {
         (facts.runtimes, facts.arch) = ([RuntimeKind::Lxc].into(), "x86_64".to_owned());
     }
     let spec = &mut world.cluster.grains.get_mut(&WEB).unwrap().spec;
-    (spec.app, spec.template) = (Some(app(1)), Template::Oci);
+    spec.workload = Workload::Application(app(1));
     world
 }
 
 fn request(world: &TestCluster, tag: u64) -> Command {
     let Grain { labels, annotations, spec, .. } = world.grain_state(WEB).clone();
-    let spec = GrainSpec { app: Some(app(tag)), ..spec };
+    let spec = GrainSpec { workload: Workload::Application(app(tag)), ..spec };
     Command::UpdateGrain { grain: WEB, if_index: None, labels, annotations, spec }
 }
 
@@ -44,7 +44,7 @@ fn step(step: UpdateStep) -> Command {
 }
 
 fn image(spec: &GrainSpec) -> &str {
-    &spec.app.as_ref().unwrap().services["web"].image
+    &spec.app().unwrap().services["web"].image
 }
 
 /// Brings an update to its trial. The number of its snapshot is ten times the tag.
@@ -127,7 +127,8 @@ fn undo_restores_the_version_with_the_data() {
 fn waiting_for_data() -> TestCluster {
     let (mut world, (paths, size, docker_host)) = (cluster(), Default::default());
     let incoming = Some(Incoming { paths, size, since: Timestamp(0), docker_host });
-    world.cluster.grains.get_mut(&WEB).unwrap().spec.app = Some(App { incoming, ..app(1) });
+    world.cluster.grains.get_mut(&WEB).unwrap().spec.workload =
+        Workload::Application(App { incoming, ..app(1) });
     world
 }
 
@@ -217,7 +218,7 @@ fn another_architecture_needs_its_images_and_portable_data() {
         let mut world = cluster();
         world.cluster.nodes.get_mut(&NodeId(2)).unwrap().facts.arch = architecture.to_owned();
         let mut grain = world.grain_state(WEB).clone();
-        grain.spec.app.as_mut().unwrap().other_architectures.allow = allow;
+        grain.spec.app_mut().unwrap().other_architectures.allow = allow;
         grain.app.has_postgres = has_postgres;
         let found = stores_only(&world.cluster, &grain, NodeId(2)).map(|it| it.to_string());
         assert_eq!(found.is_some(), obstacle.is_some(), "{found:?}");
@@ -248,7 +249,7 @@ fn backup_gets_the_variables_of_its_time() {
         PinnedImage { image: "web:1".to_owned(), digest: digest.clone() },
     );
     let grain = world.cluster.grains.get_mut(&WEB).unwrap();
-    let service = grain.spec.app.as_mut().unwrap().services.get_mut("web").unwrap();
+    let service = grain.spec.app_mut().unwrap().services.get_mut("web").unwrap();
     service.digest = Some(digest.to_string());
     for (color, age) in [("white", -10), ("red", 10), ("blue", 20)] {
         let mut version = Version::of(&grain.spec).unwrap();
@@ -268,8 +269,5 @@ fn backup_gets_the_variables_of_its_time() {
         before,
         restored: None,
     });
-    assert_eq!(
-        world.grain_state(WEB).spec.app.as_ref().unwrap().services["web"].env["COLOR"],
-        "red"
-    );
+    assert_eq!(world.grain_state(WEB).spec.app().unwrap().services["web"].env["COLOR"], "red");
 }

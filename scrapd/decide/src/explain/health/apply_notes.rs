@@ -68,15 +68,15 @@ fn unused_pool(
     before: &Cluster,
     volume: &GrainDefinition,
 ) -> Option<String> {
-    let (name, pool) = (&volume.name, &volume.spec.pool);
+    let (name, pool) = (&volume.name, volume.spec.pool());
     let is_known =
         |pool: &&Name| input.observed.nodes.values().any(|it| it.pools.contains_key(pool));
-    if let Some(pool) = pool.as_ref().filter(|it| !is_known(it)) {
+    if let Some(pool) = pool.filter(|it| !is_known(it)) {
         return Some(format!(
             "no node has pool {pool}, so volume {name} stays in the main pools: docs/pools.md"
         ));
     }
-    before.grain_named(name).filter(|it| it.has_dataset && it.spec.pool != *pool).map(|_| {
+    before.grain_named(name).filter(|it| it.has_dataset && it.spec.pool() != pool).map(|_| {
         format!("the existing data of volume {name} stays in its pool: docs/pools.md#move-a-volume-to-another-pool")
     })
 }
@@ -156,6 +156,6 @@ fn lowered_memory(
     let is_changed = grain.spec.limits().is_none_or(|old| old.memory != limit);
     // Some nodes can limit only containers.
     let owner = grain.owner.and_then(|owner| input.observed.nodes.get(&owner))?;
-    let is_limited = grain.spec.template.is_isolated() || owner.limits.is_none();
+    let is_limited = grain.spec.is_isolated() || owner.limits.is_none();
     if is_changed && is_limited { above_memory_limit(input, grain, limit) } else { None }
 }

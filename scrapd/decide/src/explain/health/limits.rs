@@ -13,7 +13,7 @@ const MEMORY_ROUNDING: u64 = (1 << 20) - 1;
 #[must_use]
 pub fn limits_error(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
     // `memory_warning` describes containers that exceed a new limit.
-    let is_limited_program = !grain.spec.template.is_isolated() && grain.spec.limits().is_some();
+    let is_limited_program = !grain.spec.is_isolated() && grain.spec.limits().is_some();
     if !is_limited_program || !grain.should_run() {
         return None;
     }
@@ -31,7 +31,7 @@ pub fn limits_error(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
 pub(super) fn memory_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
     let run = input.run_report(grain)?;
     // Some nodes can limit only containers.
-    let is_limited = grain.spec.template.is_isolated() || run.limits_error.is_some();
+    let is_limited = grain.spec.is_isolated() || run.limits_error.is_some();
     let limit = grain.spec.limits().filter(|_| is_limited)?.memory;
     above_memory_limit(input, grain, limit)
 }

@@ -139,7 +139,7 @@ pub(super) fn apply_notes(
         its.endpoint.host() == host && its.endpoint != tunnel.endpoint && !is_applied(&other.name)
     });
     let unpublished =
-        spec.app.as_ref().and_then(|app| tunnel.ports.iter().find(|it| !is_published(app, **it)));
+        spec.app().and_then(|app| tunnel.ports.iter().find(|it| !is_published(app, **it)));
     let notes = [
         Some(format!("the VPS {host} needs a new file: scrapctl network tunnel {name}")),
         replaced.map(|(other, its)| {

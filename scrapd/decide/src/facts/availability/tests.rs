@@ -5,7 +5,7 @@ use scrap_schema::availability::{Availability, OutageCause, OutageReport};
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::{BootId, Epoch, NodeId};
 use scrap_schema::operation::{Loss, Work};
-use scrap_schema::spec::{Policy, Template};
+use scrap_schema::spec::{Policy, Workload};
 use scrap_schema::time::BootTime;
 
 use super::*;
@@ -339,6 +339,7 @@ fn records_begin_when_the_last_member_is_upgraded() {
 fn volume_has_no_downtime() {
     let mut state = World::new().state;
     assert!(downtime(&state.cluster, state.grain_state(WEB), at(9)).is_some());
-    state.cluster.grains.get_mut(&WEB).unwrap().spec.template = Template::Volume;
+    state.cluster.grains.get_mut(&WEB).unwrap().spec.workload =
+        Workload::Volume { pool: None, adopt: None };
     assert_eq!(downtime(&state.cluster, state.grain_state(WEB), at(9)), None);
 }

@@ -93,7 +93,7 @@ impl HostFacts {
 
     /// Returns the state of the pool that has the data of a grain, or would get it.
     pub(crate) fn pool_of(&self, grain: &Grain) -> Option<&PoolFacts> {
-        let preferred = grain.spec.pool.as_ref().filter(|_| {
+        let preferred = grain.spec.pool().filter(|_| {
             !self.data.contains_key(&grain.id) && self.orphans.keys().all(|it| it.0 != grain.id)
         });
         let other = volume_pool(&self.pools, Some(grain.id), preferred);

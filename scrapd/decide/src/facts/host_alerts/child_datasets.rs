@@ -44,8 +44,7 @@ fn is_being_adopted(cluster: &Cluster, above: &Grain, dataset: &str) -> bool {
     });
     new.any(|it| {
         it.spec
-            .adopt
-            .as_ref()
+            .adoption()
             .is_some_and(|it| it.dataset.rsplit('/').next() == dataset.rsplit('/').next())
     })
 }

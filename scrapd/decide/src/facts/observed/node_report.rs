@@ -71,7 +71,7 @@ impl NodeReport {
             self.grains.get(&grain).is_some_and(|it| it.data.is_some())
                 || self.orphans.iter().flatten().any(|it| it.0 == grain)
         };
-        volume_pool(&self.pools, grain, spec.pool.as_ref().filter(|_| !grain.is_some_and(has_data)))
+        volume_pool(&self.pools, grain, spec.pool().filter(|_| !grain.is_some_and(has_data)))
     }
 
     /// Returns the state of that pool.

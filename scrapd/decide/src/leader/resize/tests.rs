@@ -4,7 +4,7 @@ use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::{GrainReport, PoolFacts, RunReport};
 use scrap_schema::spec::app::App;
-use scrap_schema::spec::{Resources, Template};
+use scrap_schema::spec::{Resources, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use crate::apply::apply;
@@ -31,7 +31,7 @@ fn world() -> TestCluster {
 
 fn make_auto(world: &mut TestCluster, grain: GrainId) {
     let spec = &mut world.cluster.grains.get_mut(&grain).unwrap().spec;
-    (spec.app, spec.template) = (Some(App::default()), Template::Oci);
+    spec.workload = Workload::Application(App::default());
     let (cpu, memory, disk) = Default::default();
     spec.resources = Resources { cpu, memory, disk, ..Resources::default() };
 }

@@ -7,7 +7,7 @@ use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Span;
 
 use super::{HostFacts, RunFacts, TestCluster, head, host, orders, running};
-use crate::fixture::WEB;
+use crate::fixture::{WEB, system_of};
 use crate::node::{ActionLock, HostAction, plan_node};
 
 const SERVICE: &str = "db";
@@ -139,7 +139,7 @@ fn grace_period_begins_again_when_a_service_has_been_restarted() {
 fn limits_of_an_unhealthy_container_change() {
     let (mut world, facts) = failing();
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.template = "debian-13".parse().unwrap();
+    web.spec.workload = system_of("debian-13");
     assert_eq!(orders(&world, 1, &facts), [RESTART_SERVICE, "change the limits of web", REPORT]);
 }
 

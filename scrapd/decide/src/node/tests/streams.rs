@@ -6,7 +6,7 @@ use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Bytes;
 
 use super::{head, held, host, orders, running};
-use crate::fixture::{TestCluster, WEB, line, registration, snapshot};
+use crate::fixture::{TestCluster, WEB, line, registration, snapshot, system_of};
 use crate::node::{
     ActionFailure, ActionLock, CopyFacts, DataFacts, Dirty, HostAction, HostFacts, RunFacts,
     plan_node,
@@ -59,7 +59,7 @@ fn owner_replicates_at_its_interval() {
 fn first_snapshot_of_a_new_container_follows_its_start() {
     let mut world = TestCluster::web(&[2]);
     let grain = world.cluster.grains.get_mut(&WEB).unwrap();
-    (grain.started, grain.spec.template) = (None, "debian".parse().unwrap());
+    (grain.started, grain.spec.workload) = (None, system_of("debian"));
     let mut host = host(&world, 1_000);
     host.data.insert(WEB, head("", 1));
     assert_eq!(orders(&world, 1, &host), ["start web, epoch 1"]);

@@ -9,7 +9,7 @@ use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::{CopyFacts, HostFacts, RunFacts, TestCluster, head, host, orders, running};
-use crate::fixture::{WEB, snapshot};
+use crate::fixture::{WEB, snapshot, system_of};
 use crate::leader::lease::Lease;
 use crate::node::network::grain_interfaces;
 use crate::node::{ActionFailure, ActionLock, DataFacts, DatasetRole, copy_of};
@@ -203,7 +203,7 @@ fn limits_of_a_container_change_while_it_runs() {
     facts.data.insert(WEB, head("1.1", 1));
     facts.runs.insert(WEB, running(1, true));
     assert_eq!(orders(&world, 1, &facts), [""; 0], "the defaults do not limit a program");
-    grain(&mut world).spec.template = "debian-13".parse().unwrap();
+    grain(&mut world).spec.workload = system_of("debian-13");
     let change = ["change the limits of web"];
     assert_eq!(orders(&world, 1, &facts), change, "the limits of a found container are unknown");
     let limits = world.grain_state(WEB).spec.limits();
@@ -218,7 +218,7 @@ fn limits_of_a_container_change_while_it_runs() {
 #[test]
 fn container_keeps_whole_processors_until_it_answers_or_for_three_seconds() {
     let mut world = TestCluster::web(&[]);
-    grain(&mut world).spec.template = "debian-13".parse().unwrap();
+    grain(&mut world).spec.workload = system_of("debian-13");
     grain(&mut world).spec.resources.cpu = MilliCpu(1100);
     let exact = world.grain_state(WEB).spec.limits().unwrap();
     let whole = Limits { cpu: MilliCpu(2000), ..exact };

@@ -68,7 +68,7 @@ impl Grain {
     /// meet no new version, so it is enough that the checks of all services pass once.
     #[must_use]
     pub fn has_long_trial(&self) -> bool {
-        let mut services = self.spec.app.iter().flat_map(|app| app.services.values());
+        let mut services = self.spec.app().into_iter().flat_map(|app| app.services.values());
         self.app.present.on_trial
             && self.spec.incoming().is_none()
             && !(self.has_just_received_data() && services.all(|it| it.is_checked()))

@@ -92,11 +92,11 @@ impl Cluster {
     /// Returns the volume that adopts the dataset directly above that of a child, and thereby renames both.
     #[must_use]
     pub fn adopted_above(&self, child: &Grain) -> Option<&Grain> {
-        let (above, _) = child.spec.adopt.as_ref()?.dataset.rsplit_once('/')?;
+        let (above, _) = child.spec.adoption()?.dataset.rsplit_once('/')?;
         let parent = self.parent_of(child)?;
         self.children_of(parent)
             .chain([parent])
-            .find(|it| it.spec.adopt.as_ref().is_some_and(|it| it.dataset == above))
+            .find(|it| it.spec.adoption().is_some_and(|it| it.dataset == above))
     }
 
     /// Returns the names of volumes and of their children, each once.

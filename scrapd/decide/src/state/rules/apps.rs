@@ -42,14 +42,7 @@ pub(crate) fn undo_snapshot(cluster: &Cluster, grain: &Grain) -> Option<Guid> {
 /// Returns the command that has to succeed before an application counts as started.
 #[must_use]
 pub fn conversion(grain: &Grain) -> Option<&ServiceCommand> {
-    grain
-        .spec
-        .app
-        .as_ref()?
-        .other_architectures
-        .after
-        .as_ref()
-        .filter(|_| grain.app.has_foreign_data)
+    grain.spec.app()?.other_architectures.after.as_ref().filter(|_| grain.app.has_foreign_data)
 }
 
 /// Returns whether no client may reach a grain, although its `ingress` permits it.
@@ -63,7 +56,7 @@ pub(crate) fn architecture_obstacle(
     spec: &GrainSpec,
     other: &str,
 ) -> Option<String> {
-    let app = spec.app.as_ref()?;
+    let app = spec.app()?;
     let state = grain.map(|grain| &grain.app);
     let own = state.and_then(|it| it.architecture.as_deref()).or(spec.architecture())?;
     if own == other {

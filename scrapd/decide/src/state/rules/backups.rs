@@ -5,7 +5,7 @@ use scrap_schema::command::{GrainDefinition, SeriesRecord};
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::app::MountKind;
-use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec};
+use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec, Workload};
 
 use crate::state::cluster::{BackupSource, Cluster, Grain, Series, Stage, TargetState};
 
@@ -131,11 +131,17 @@ pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
 /// Returns the spec of a grain that cannot reach anything. A program without isolation is not started.
 #[must_use]
 pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
-    let services = spec.app.iter_mut().flat_map(|app| app.services.values_mut());
-    for mount in services.flat_map(|it| &mut it.mounts).filter(|it| it.kind == MountKind::Shared) {
-        (mount.kind, mount.source) = (MountKind::Tmpfs, String::new());
+    match &mut spec.workload {
+        Workload::Application(app) => {
+            let mounts = app.services.values_mut().flat_map(|it| &mut it.mounts);
+            for mount in mounts.filter(|it| it.kind == MountKind::Shared) {
+                (mount.kind, mount.source) = (MountKind::Tmpfs, String::new());
+            }
+        }
+        Workload::Volume { pool, adopt } => (*pool, *adopt) = (None, None),
+        Workload::Process { .. } | Workload::System { .. } => {}
     }
-    let running = spec.running && spec.template.is_isolated();
+    let running = spec.running && spec.is_isolated();
     GrainSpec {
         network: None,
         second_network: None,
@@ -144,8 +150,6 @@ pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
         tunnel: None,
         volumes: Vec::new(),
         devices: Vec::new(),
-        adopt: None,
-        pool: None,
         running,
         ..spec
     }
@@ -154,5 +158,5 @@ pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
 /// Returns the node that has the dataset which a volume has adopted.
 #[must_use]
 pub fn adopting_node(cluster: &Cluster, volume: &Grain) -> Option<NodeId> {
-    cluster.node_named(&volume.spec.adopt.as_ref()?.node).map(|node| node.id)
+    cluster.node_named(&volume.spec.adoption()?.node).map(|node| node.id)
 }

@@ -75,7 +75,7 @@ impl<'a> NodeDevices<'a> {
     pub(crate) fn lacks(self, grain: Option<&Grain>, spec: &GrainSpec) -> Option<String> {
         let mut required = spec.devices.iter().filter(|it| !it.optional);
         let directory = spec.directories().find(|name| !self.offer.directories.contains(name));
-        let is_mapped = spec.template.is_isolated()
+        let is_mapped = spec.is_isolated()
             && spec.volumes.iter().any(|it| it.name.is_some() && it.needs_idmap());
         (required.find_map(|wanted| self.find(grain, wanted).err()))
             .or_else(|| directory.map(|name| format!("lacks directory {name}")))

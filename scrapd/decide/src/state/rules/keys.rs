@@ -57,7 +57,7 @@ pub fn describe_secrets(
     };
     let describe = |name: &Name| {
         let has_variables =
-            |it: &&Grain| it.spec.app.as_ref().is_some_and(|app| app.secret.as_ref() == Some(name));
+            |it: &&Grain| it.spec.app().is_some_and(|app| app.secret.as_ref() == Some(name));
         match cluster.grains.values().find(has_variables) {
             Some(grain) => Some(format!("the variables of {}", grain.name)),
             None => (!is_history(name)).then(|| format!("secret {name}")),

@@ -1,7 +1,7 @@
 //! Determines which changes of a grain's spec need a restart, and which apply while the grain runs.
 
 use scrap_schema::feature::Feature;
-use scrap_schema::spec::{GrainSpec, ProxySpec, Resources};
+use scrap_schema::spec::{GrainSpec, ProxySpec, Resources, Workload};
 
 use crate::state::cluster::{Cluster, Grain};
 
@@ -21,8 +21,7 @@ pub(crate) fn changes_needing_restart(
     let old = &grain.spec;
     // All fields are listed, so that a new one needs a decision here.
     let GrainSpec {
-        app,
-        command,
+        workload,
         env,
         secrets,
         network,
@@ -32,9 +31,6 @@ pub(crate) fn changes_needing_restart(
         tunnel,
         volumes,
         devices,
-        adopt: _,
-        pool: _,
-        template: _,
         ingress: _,
         egress: _,
         health: _,
@@ -44,14 +40,21 @@ pub(crate) fn changes_needing_restart(
         backup: _,
         running: _,
     } = new;
+    let (app, command): (_, &[String]) = match workload {
+        Workload::Process { command } | Workload::System { template: _, command } => {
+            (None, command)
+        }
+        Workload::Application(app) => (Some(app), &[]),
+        Workload::Volume { pool: _, adopt: _ } => (None, &[]),
+    };
     let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
     // Nodes of version 0.1.0 set these limits only when a grain starts.
     let has_fixed_limits = !cluster.all_run(Feature::LiveLimits.since());
     // The other settings of the proxy are part of its routes.
     let acme = |proxy: &Option<ProxySpec>| proxy.as_ref().map(|it| it.acme.clone());
     let changes = [
-        ("/spec/app", old.app != *app),
-        ("/spec/command", old.command != *command),
+        ("/spec/app", old.app() != app),
+        ("/spec/command", old.command() != command),
         ("/spec/env", old.env != *env),
         ("/spec/secrets", old.secrets != *secrets),
         ("/spec/volumes", old.volumes != *volumes),

@@ -85,7 +85,7 @@ async fn locate(
                 .hint("plug it in; `scrapctl target ls` shows when it is found"));
         }
         let (location, is_container) =
-            (entry.backup.location.clone(), definition.spec.template.is_isolated());
+            (entry.backup.location.clone(), definition.spec.is_isolated());
         let path = BackupPath { target: entry.target.clone(), location, is_container, path };
         let wanted = Wanted { id: entry.backup.id, grain: definition.name.to_string(), path };
         Ok((wanted, target.and_then(|target| node_of_target(cluster, target))))

@@ -286,7 +286,7 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
     steps.push(format!("restore its data from snapshot {} of {}", snapshot.guid, snapshot.created));
     let spec = grain.spec_for(&snapshot.name);
     for (service, it) in
-        spec.app.iter().filter(|_| spec != grain.spec).flat_map(|app| &app.services)
+        spec.app().into_iter().filter(|_| spec != grain.spec).flat_map(|app| &app.services)
     {
         let digest: String = it.digest.iter().flat_map(|it| it.chars().skip(7).take(12)).collect();
         steps.push(format!(

@@ -54,7 +54,7 @@ pub(crate) async fn exec(
     let is_session = tty || user.is_some();
     let tty = tty.then(|| window.unwrap_or_default());
     let mut order = Exec { grain, command, env, tty, user };
-    if api.read(|cluster| cluster.grains.get(&grain).is_some_and(|it| it.spec.app.is_some())) {
+    if api.read(|cluster| cluster.grains.get(&grain).is_some_and(|it| it.spec.app().is_some())) {
         order =
             in_service(order, if rescue { "rescue" } else { "exec" }, service.unwrap_or_default());
     } else if service.is_some() {

@@ -117,7 +117,7 @@ async fn find_addresses(
 fn possible_addresses(api: &Api, grain: GrainId) -> Vec<IpAddr> {
     let mut addresses: Vec<IpAddr> = vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
     api.read(|cluster| match cluster.grains.get(&grain) {
-        Some(grain) if grain.spec.template.is_isolated() => addresses.extend(grain.addresses()),
+        Some(grain) if grain.spec.is_isolated() => addresses.extend(grain.addresses()),
         // The program uses the network of the node.
         Some(_) | None => addresses.extend(ip_addresses(&api.daemon.addresses)),
     });

@@ -64,7 +64,7 @@ async fn control(api: &Api, name: &str, request: Request, action: ServiceAction)
     }
     let (grain, name, request) = route_to_program(api, name, request).await?;
     let (runtime, service) = (&api.daemon.host.runtime, query.text("service").unwrap_or_default());
-    let app = api.read(|cluster| cluster.grains.get(&grain)?.spec.app.clone());
+    let app = api.read(|cluster| cluster.grains.get(&grain)?.spec.app().cloned());
     let listed = runtime.services(grain).await.map_err(|error| from_runtime(&error, &name))?;
     let is_listed = listed
         .iter()

@@ -130,7 +130,7 @@ fn dry_run(before: &Cluster, command: Command) -> (Cluster, Result<Outcome, Refu
     let items = if let Command::Apply { items, .. } = &command { items.as_slice() } else { &[] };
     for item in items {
         if let ApplyItem::Grain { definition, .. } = item
-            && let Some(name) = definition.spec.app.as_ref().and_then(|app| app.secret.clone())
+            && let Some(name) = definition.spec.app().and_then(|app| app.secret.clone())
         {
             let (sealed, key, by) = Default::default();
             copy.secrets.entry(name).or_insert(SecretState { sealed, key, by, set: clock::wall() });

@@ -44,7 +44,7 @@ pub(crate) async fn prepare(api: Api, request: ApiRequest) -> ApiResult {
 fn keep_digests(api: &Api, manifests: &mut [Manifest]) {
     for Manifest { metadata, kind, .. } in manifests {
         if let ManifestKind::Grain(spec) = kind
-            && let Some(app) = &mut spec.app
+            && let Some(app) = spec.app_mut()
             && let Some(before) = present_grain(api, &metadata.name).as_ref().and_then(app_of)
         {
             app.keep_digests(before);
@@ -58,7 +58,7 @@ fn present_grain(api: &Api, name: &Name) -> Option<Manifest> {
 
 fn app_of(manifest: &Manifest) -> Option<&App> {
     let ManifestKind::Grain(spec) = &manifest.kind else { return None };
-    spec.app.as_ref()
+    spec.app()
 }
 
 fn from_compose(

@@ -103,7 +103,7 @@ impl History {
     fn read_blocking(api: &Api, name: &str) -> ApiResult<Self> {
         let (grain, manifest, app, secret) = api.read(|cluster: &Cluster| {
             let grain = find_grain(cluster, name)?;
-            let app = grain.spec.app.clone().ok_or_else(|| {
+            let app = grain.spec.app().cloned().ok_or_else(|| {
                 ApiError::new(Code::NotFound, format!("{} is no application", grain.title()))
                     .hint(format!("change it with `scrapctl edit grain {}`", grain.name))
             })?;

@@ -11,7 +11,7 @@ use scrap_schema::spec::FailoverMode;
 use super::world::{Fixture, copy, running};
 use crate::apply::proposal_policy::require_platform;
 use crate::explain::forecast::{Failure, ForecastInput, forecast};
-use crate::fixture::{self, WEB, add_template, text};
+use crate::fixture::{self, WEB, add_template, system_of, text};
 use crate::leader::plan::{PlannerInput, place_hint};
 use crate::leader::plan_cluster;
 use crate::placement::stores_only;
@@ -34,7 +34,7 @@ fn mixed(kinds: &str, copies: &[u64]) -> Fixture {
         }
     }
     let web = cluster.grains.get_mut(&WEB).unwrap();
-    (web.template, web.spec.template) = (Some(TemplateId(7)), "debian".parse().unwrap());
+    (web.template, web.spec.workload) = (Some(TemplateId(7)), system_of("debian"));
     web.standbys = copies.iter().copied().map(NodeId).collect();
     set_in_step(&mut world, copies);
     world

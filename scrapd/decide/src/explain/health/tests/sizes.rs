@@ -1,7 +1,8 @@
 //! Tests of the warnings about automatic sizes.
 
 use scrap_schema::id::NodeId;
-use scrap_schema::node::PoolFacts;
+use scrap_schema::node::{PoolFacts, RuntimeKind};
+use scrap_schema::spec::Workload;
 use scrap_schema::spec::app::App;
 use scrap_schema::unit::Bytes;
 
@@ -16,8 +17,11 @@ fn status_warns_before_an_application_cannot_grow() {
         (3400, 7, Some("uses 3.3 GiB of memory, and node n1 can spare only 3.6 GiB")),
     ] {
         let mut world = Fixture::with_web();
+        for node in world.state.cluster.nodes.values_mut() {
+            node.facts.runtimes.insert(RuntimeKind::Lxc);
+        }
         let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
-        web.spec.app = Some(App::default());
+        web.spec.workload = Workload::Application(App::default());
         (web.spec.resources.memory, web.spec.resources.disk) = Default::default();
         web.size.disk_limit = Bytes(10 << 30);
         let mut report = running();

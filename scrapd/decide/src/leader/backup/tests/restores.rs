@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{World, disks, name, policy, repository};
 use crate::apply::proposal_policy::require_platform;
 use crate::explain::preview::without_room;
-use crate::fixture::{WEB, add_template, snapshot, text};
+use crate::fixture::{WEB, add_template, snapshot, system_of, text};
 use crate::leader::backup::{FoundData, newest_data};
 use crate::state::cluster::Task;
 use crate::state::rules::{awaited_backup, may_open_target};
@@ -26,7 +26,7 @@ fn use_linux_template(world: &mut World) {
     world.test.apply_ok(add_template(TemplateId(7), "debian"));
     for series in world.test.cluster.series.values_mut() {
         let spec = &mut std::sync::Arc::make_mut(series).record.definition.spec;
-        spec.template = "debian".parse().unwrap();
+        spec.workload = system_of("debian");
     }
 }
 

@@ -98,8 +98,10 @@ pub(super) async fn secret(
         let FileCopy::Read { path, .. } = copy else { return None };
         let grain = cluster.grains.get(&grain).filter(|it| it.trashed_until.is_none())?;
         let name = path.strip_prefix("/run/secrets/")?.parse().ok()?;
-        (grain.spec.app.is_some() && grain.started.is_none() && grain.spec.secrets.contains(&name))
-            .then_some(name)
+        (grain.spec.app().is_some()
+            && grain.started.is_none()
+            && grain.spec.secrets.contains(&name))
+        .then_some(name)
     });
     let Some(name) = name else { return Ok(None) };
     let all = crate::peer::secrets::fetch(&api.daemon.certificates, grain).await;

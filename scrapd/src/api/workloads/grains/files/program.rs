@@ -65,7 +65,7 @@ impl CopyProgram {
             false => host.runtime.copy(grain, copy).await,
         };
         let (on_host, is_app) = api.read(|cluster| {
-            match cluster.grains.get(&grain).map(|grain| grain.spec.workload()) {
+            match cluster.grains.get(&grain).map(|grain| &grain.spec.workload) {
                 Some(Workload::Process { .. } | Workload::Volume { .. }) => (true, false),
                 Some(Workload::Application(_)) => (false, true),
                 Some(Workload::System { .. }) | None => (false, false),
