@@ -21,6 +21,8 @@ mod manifests;
 mod many_operations;
 #[path = "cli/names.rs"]
 mod names;
+#[path = "cli/notifiers.rs"]
+mod notifiers;
 #[path = "cli/operations.rs"]
 mod operations;
 #[path = "cli/output.rs"]

@@ -9,10 +9,11 @@ use scrap_schema::id::Name;
 use scrap_schema::kind::{
     Kind as _, NotifierService, NotifierSpec, NotifierTest, NotifierView, Notifiers,
 };
+use scrap_schema::problem::Code;
 use scrap_schema::strict::Validate as _;
 
 use super::kinds::{self, Managed, Object};
-use super::{Ctx, grain, show};
+use super::{Ctx, grain, operation, show};
 use crate::cli::{NotifyAddArgs, NotifyCommand, ObjectCommand};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -84,19 +85,73 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
         ));
     }
     let value = [vec![url], header].concat().join("\n").into_bytes();
-    let secret =
-        ApiCall::put(&["secrets", spec.secret.as_str()]).bytes("application/octet-stream", value);
-    let manifest = kinds::new_manifest::<Notifiers>(&name, spec);
+    // The record of a failure ends only with a test of the notifier itself, so a failing one is replaced at once.
+    let is_working = match ctx.client.get::<NotifierView>(&["notifiers", name.as_str()]).await {
+        Err(failure) if failure.has_code(Code::NotFound) => false,
+        present => present?.status.error.is_none(),
+    };
+    if is_working {
+        test_replacement(ctx, &name, &spec, &value).await?;
+    }
     // First the notifier, so that a client that may only set secrets changes nothing.
-    let put = ApiCall::put(&["notifiers", name.as_str()]).query("force", true);
-    let view: NotifierView = ctx.client.send_for_json(&put.json(&manifest)).await?;
-    ctx.client.send(&secret).await?;
+    let view = put_notifier(ctx, &name, spec).await?;
+    put_secret(ctx, &view.spec.secret, &value).await?;
     ctx.print.note(&format!("notifier {name} is set"));
     if service == NotifierService::Ping {
         ctx.print.note("note: set the monitor to report 5 minutes without a ping: in Healthchecks a period of 1 minute \
             and a grace time of 4, in Uptime Kuma a heartbeat interval of 300 seconds");
     }
-    test(ctx, &[view]).await
+    if is_working { Ok(()) } else { test(ctx, &[view]).await }
+}
+
+async fn put_notifier(ctx: &Ctx, name: &Name, spec: NotifierSpec) -> Result<NotifierView> {
+    let put = ApiCall::put(&["notifiers", name.as_str()]).query("force", true);
+    ctx.client.send_for_json(&put.json(&kinds::new_manifest::<Notifiers>(name, spec))).await
+}
+
+async fn put_secret(ctx: &Ctx, name: &Name, value: &[u8]) -> Result<()> {
+    let put = ApiCall::put(&["secrets", name.as_str()]);
+    ctx.client.send(&put.bytes("application/octet-stream", value.to_vec())).await.map(drop)
+}
+
+/// Tests new settings under a temporary name, because the old URL cannot be read and restored.
+async fn test_replacement(ctx: &Ctx, name: &Name, spec: &NotifierSpec, value: &[u8]) -> Result<()> {
+    let temporary: Name = format!("test-{}", uuid::Uuid::now_v7().simple())
+        .parse()
+        .map_err(|error| CommandFailure::local(format!("{error}")))?;
+    let secret = secret_of(&temporary)?;
+    put_notifier(ctx, &temporary, NotifierSpec { secret: secret.clone(), ..spec.clone() }).await?;
+    let test = async {
+        put_secret(ctx, &secret, value).await?;
+        send_tests(ctx, &[(name, &temporary)]).await
+    };
+    let failed = tokio::select! {
+        failed = test => failed,
+        () = operation::wait_for_interrupt() => Err(CommandFailure::Interrupted { operations: Vec::new() }),
+    };
+    let notifier = ApiCall::delete(&["notifiers", temporary.as_str()], None).query("force", true);
+    for (call, hint) in [
+        (notifier, format!("scrapctl notify rm {temporary}")),
+        (
+            ApiCall::delete(&["secrets", secret.as_str()], None),
+            format!("scrapctl secret rm {secret}"),
+        ),
+    ] {
+        if ctx.client.send(&call).await.is_err_and(|it| !it.has_code(Code::NotFound)) {
+            ctx.print
+                .err(&format!("warning: cannot remove the settings of the test\n  hint: {hint}"));
+            break;
+        }
+    }
+    match failed? {
+        None => Ok(()),
+        Some(_) => Err(CommandFailure::local_with_hint(
+            format!("the test has failed, so notifier {name} is not replaced"),
+            format!(
+                "correct the URL, or check the network of the node; to replace it anyway, first run: scrapctl notify rm {name}"
+            ),
+        )),
+    }
 }
 
 async fn rm(ctx: &Ctx, name: &Name) -> Result<()> {
@@ -127,11 +182,28 @@ async fn test(ctx: &Ctx, notifiers: &[NotifierView]) -> Result<()> {
             "scrapctl notify add phone ntfy https://ntfy.sh/TOPIC",
         ));
     }
+    let names: Vec<_> = notifiers.iter().map(|it| (&it.metadata.name, &it.metadata.name)).collect();
+    match send_tests(ctx, &names).await? {
+        None => Ok(()),
+        Some(name) => Err(CommandFailure::Local {
+            message: format!("not every voter can send to notifier {name}"),
+            hint: Some(format!(
+                "add it again with another URL, or check the network of the node; then: scrapctl notify test {name}"
+            )),
+        }),
+    }
+}
+
+/// Sends the test messages, prints the results, and returns the first notifier that fails. Each pair has the name in
+/// the output, and the name under which the cluster stores the settings.
+async fn send_tests(ctx: &Ctx, notifiers: &[(&Name, &Name)]) -> Result<Option<Name>> {
     let cluster: ClusterView = ctx.read(ApiCall::get(&["cluster"])).await?;
-    let pairs =
-        notifiers.iter().flat_map(|it| cluster.voters.iter().map(|node| (&it.metadata.name, node)));
-    let results = join_all(pairs.map(async |(name, node)| {
-        let call = ApiCall::post(&["notifiers", name.as_str(), "test"])
+    let voters = &cluster.voters;
+    let tests = notifiers
+        .iter()
+        .flat_map(|&(name, stored)| voters.iter().map(move |node| (name, stored, node)));
+    let results = join_all(tests.map(async |(name, stored, node)| {
+        let call = ApiCall::post(&["notifiers", stored.as_str(), "test"])
             .query("node", node)
             .query("index", cluster.index);
         let result =
@@ -148,15 +220,7 @@ async fn test(ctx: &Ctx, notifiers: &[NotifierView]) -> Result<()> {
         format!("{name} from {node}: {}\n", clean(error.as_deref().unwrap_or("accepted")))
     };
     show::text(ctx, &rows.collect::<Vec<_>>(), |_| results.iter().map(line).collect())?;
-    match results.iter().find(|(.., error)| error.is_some()) {
-        None => Ok(()),
-        Some((name, ..)) => Err(CommandFailure::Local {
-            message: format!("not every voter can send to notifier {name}"),
-            hint: Some(format!(
-                "add it again with another URL, or check the network of the node; then: scrapctl notify test {name}"
-            )),
-        }),
-    }
+    Ok(results.iter().find(|(.., error)| error.is_some()).map(|(name, ..)| Name::clone(name)))
 }
 
 impl Object for Notifiers {
