@@ -129,6 +129,7 @@ code_list! {
             GitDrift: "The cluster differed from the last commit of the followed git branch.",
             NoProxy: "Grains have names, but the cluster has no proxy." => "scrapctl proxy create --domain DOMAIN",
             NotifierFailing: "A notifier cannot deliver its messages." => "scrapctl notify test {}",
+            NotifierGrainMissing: "A notifier names a grain that does not exist." => "scrapctl edit notifier {}",
             NoPing: "No notifier can report that all nodes are off." => "scrapctl notify add alive ping URL",
         }
     }

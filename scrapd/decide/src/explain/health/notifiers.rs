@@ -21,7 +21,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         let grain = spec.grains.iter().find(|it| input.cluster.grain_named(it).is_none())?;
         let text = format!("notifier {name} reports on {grain}, but there is no such grain");
         let finding =
-            Finding::new(FindingCode::NotifierFailing, subjects("notifiers", [name]), text);
+            Finding::new(FindingCode::NotifierGrainMissing, subjects("notifiers", [name]), text);
         let hint = Some(format!("correct its `grains`: scrapctl edit notifier {name}"));
         Some(Finding { hint, ..finding })
     });

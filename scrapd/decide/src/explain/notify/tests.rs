@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use expect_test::expect;
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, NodeId};
+use scrap_schema::kind::ObjectSpec;
 use scrap_schema::node::GrainReport;
 use serde_json::json;
 
@@ -304,6 +305,26 @@ fn notifier_reports_the_failure_of_others_but_not_its_own() {
     let failing = ["notifiers/phone", "notifiers/mail"]
         .map(|it| problem(FindingCode::NotifierFailing, &[it]));
     assert_eq!(Notifier::new().during(60, &failing), ["notifier mail: messages are not delivered"]);
+}
+
+#[test]
+fn notifier_for_a_missing_grain_has_a_notice_that_is_not_sent() {
+    let mut notifier = Notifier::new();
+    let spec = json!({"service": "ntfy", "secret": "s", "grains": ["gone"]});
+    let object = ObjectSpec { kind: "Notifier".to_owned(), spec };
+    let name = "mail".parse().unwrap();
+    notifier.world.apply_ok(Command::PutObject { name, if_index: None, object });
+    notifier.round(|input| {
+        let about_mail = |all: Vec<Finding>| -> Vec<FindingCode> {
+            all.into_iter()
+                .filter(|it| it.subjects == ["notifiers/mail"])
+                .map(|it| it.code)
+                .collect()
+        };
+        assert_eq!(about_mail(notices(input)), [FindingCode::NotifierGrainMissing]);
+        assert!(about_mail(problems(input).unwrap_or_default()).is_empty());
+        Vec::new()
+    });
 }
 
 #[test]
