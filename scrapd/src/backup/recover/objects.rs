@@ -97,13 +97,7 @@ impl Recovery<'_> {
         for (name, labels) in saved.nodes.iter().filter(|(_, labels)| !labels.is_empty()) {
             self.recover_labels(name, labels).await?;
         }
-        if !saved.tokens.is_empty() {
-            let names: Vec<&str> = saved.tokens.iter().map(Name::as_str).collect();
-            self.view.missing.push(format!(
-                "tokens {}: they are revoked; create new ones with `scrapctl token create NAME --role ROLE`",
-                names.join(", ")
-            ));
-        }
+        self.view.missing.extend(token_notes(&saved.tokens));
         Ok(())
     }
 
@@ -181,5 +175,46 @@ impl Recovery<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns what replaces these tokens, which a recovery revokes.
+fn token_notes(tokens: &[Name]) -> Vec<String> {
+    let (devices, others): (Vec<&str>, Vec<&str>) =
+        tokens.iter().map(Name::as_str).partition(|name| is_of_device(name));
+    let mut notes = Vec::new();
+    if !others.is_empty() {
+        notes.push(format!(
+            "tokens {}: they are revoked; create new ones with `scrapctl token create NAME --role ROLE`",
+            others.join(", ")
+        ));
+    }
+    if !devices.is_empty() {
+        let note = "sessions and passkeys: each browser and phone needs a new link, and then a new passkey; \
+            run `scrapctl ui --link --role admin`, or `scrapctl ui --link --owner NAME`";
+        notes.push(note.to_owned());
+    }
+    notes
+}
+
+/// Returns whether the API has generated this name for a browser or a passkey. A saved configuration has only names.
+fn is_of_device(token: &str) -> bool {
+    let number = token.strip_prefix("link-").or_else(|| token.strip_prefix("passkey-"));
+    number.is_some_and(|it| it.len() == 8 && it.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_of_devices_are_not_listed_and_need_a_new_link() {
+        let tokens = ["link-checker", "link-523bba48", "passkey-0a1b2c3d"];
+        let tokens: [Name; 3] = tokens.map(|it| it.parse().unwrap());
+        let notes = token_notes(&tokens);
+        assert!(notes.len() == 2 && notes[0].starts_with("tokens link-checker: "), "{notes:?}");
+        assert!(notes[1].contains("`scrapctl ui --link --role admin`"), "{notes:?}");
+        assert_eq!(token_notes(&tokens[..1]), notes[..1]);
+        assert_eq!(token_notes(&tokens[1..]), notes[1..]);
     }
 }
