@@ -66,7 +66,7 @@ async fn serve(ctx: &Ctx, args: UiArgs) -> Result<()> {
         open_browser(&link);
     }
     ctx.print.note(
-        "this link works once, on this machine. The dashboard is served until you press Ctrl-C. For another machine: scrapctl ui --link",
+        "this link works once, on this machine. The dashboard is served until you press Ctrl-C. For another machine: scrapctl ui --link --role admin",
     );
     let accept = forward::serve(&listener, |connection| gateway.serve(connection));
     tokio::select! {

@@ -125,6 +125,16 @@ async fn link_ends_with_the_token_that_has_created_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hint_for_a_new_link_names_the_role() {
+    let lab = Lab::one().await;
+    for body in [json!({}), json!({"code": "unknown"})] {
+        let (_, _, problem) = send(&lab.nodes[0], "POST", "/v1/session", &[OWN], body).await;
+        let problem = String::from_utf8(problem).unwrap();
+        assert!(problem.contains("`scrapctl ui --link --role admin`"), "{problem}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn page_needs_no_token_and_large_responses_are_compressed() {
     let lab = Lab::one().await;
     let node = &lab.nodes[0];

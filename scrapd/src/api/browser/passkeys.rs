@@ -58,7 +58,7 @@ fn own_token(api: &Api, principal: &Principal) -> ApiResult<(Name, TokenState)> 
         api.read(|it| registering_token(it, principal).map(|it| (it.0.clone(), it.1.clone())));
     own.ok_or_else(|| {
         ApiError::new(Code::Forbidden, "only a session from a link or a token can add a passkey")
-            .hint("open a link of `scrapctl ui --link`")
+            .hint("open a link of `scrapctl ui --link --role admin`, or `scrapctl ui --link --owner NAME`")
     })
 }
 

@@ -107,7 +107,7 @@ pub(crate) async fn sign_in(api: Api, mut request: ApiRequest) -> ApiResult {
         _ => {
             let detail = "the body needs either `token` or `code` or `passkey`";
             return Err(ApiError::new(Code::BadRequest, detail)
-                .hint("`scrapctl ui --link` prints a link with a code"));
+                .hint("`scrapctl ui --link --role admin` prints a link with a code"));
         }
     };
     let (name, lifetime) = (tokens::unique_name(LINK_PREFIX)?, grant.until.since(clock::wall()));
@@ -141,7 +141,7 @@ fn open_link(
     let Some(Link { grant, device, passkeys_until, creator, .. }) = link.filter(is_granted) else {
         let detail = "this link is not valid: it was opened already, is older than 10 minutes, or the leader has changed";
         return Err(ApiError::new(Code::Unauthenticated, detail)
-            .hint("create a new one: `scrapctl ui --link`"));
+            .hint("create a new one: `scrapctl ui --link --role admin`, or `scrapctl ui --link --owner NAME`"));
     };
     request.principal = creator;
     let name = device.unwrap_or(name);
