@@ -34,7 +34,7 @@ pub(crate) fn state(state: NodeState) -> (&'static str, Tone) {
     match state {
         NodeState::Online => ("online", Tone::Good),
         NodeState::Suspect => ("unresponsive", Tone::Warn),
-        NodeState::Fenced => ("fenced", Tone::Bad),
+        NodeState::Fenced => ("offline", Tone::Bad),
         NodeState::ShutDown => ("shut-down", Tone::Dim),
     }
 }
@@ -44,7 +44,8 @@ pub(crate) fn stable_state(of: NodeState) -> &'static str {
     match of {
         NodeState::ShutDown => "away",
         NodeState::Suspect => "suspect",
-        NodeState::Online | NodeState::Fenced => state(of).0,
+        NodeState::Fenced => "fenced",
+        NodeState::Online => state(of).0,
     }
 }
 

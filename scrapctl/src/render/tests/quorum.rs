@@ -205,6 +205,11 @@ fn quorum_report_shows_different_versions() {
 }
 
 #[test]
+fn offline_node_is_fenced_in_csv() {
+    assert_eq!(crate::render::nodes::stable_state(NodeState::Fenced), "fenced");
+}
+
+#[test]
 fn quorum_report_describes_three_nodes_with_one_offline() {
     expect![[r#"
         home   2 of 3 voters   2 needed   leader ada
@@ -213,16 +218,16 @@ fn quorum_report_describes_three_nodes_with_one_offline() {
 
         ada        online    leader, data     if lost: the quorum is lost until it returns; web is down until it returns; mail stops when its lease expires
         bob        online    voter, data      if lost: the quorum is lost until it returns; mail is down until it returns; web stops when its lease expires
-        cy         fenced    voter, data      17 entries behind
+        cy         offline   voter, data      17 entries behind
     "#]].assert_eq(&quorum::text(&three(), false, PLAIN));
     table(
         &quorum::grid(&three(), PLAIN),
         false,
         expect![[r#"
-        NAME  STATE   ROLE  RAFT    BEHIND  IF-LOST
-        ada   online  data  leader       0  the quorum is lost until it returns; web is down until it returns; mail stops when its lease expires
-        bob   online  data  voter        0  the quorum is lost until it returns; mail is down until it returns; web stops when its lease expires
-        cy    fenced  data  voter       17  –
+        NAME  STATE    ROLE  RAFT    BEHIND  IF-LOST
+        ada   online   data  leader       0  the quorum is lost until it returns; web is down until it returns; mail stops when its lease expires
+        bob   online   data  voter        0  the quorum is lost until it returns; mail is down until it returns; web stops when its lease expires
+        cy    offline  data  voter       17  –
     "#]],
     );
 }

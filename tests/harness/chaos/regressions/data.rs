@@ -19,7 +19,7 @@ pub(super) async fn wiped(run: &ChaosRun) -> anyhow::Result<()> {
     let before = cluster.api.node(victim).await?.metadata;
     cluster.power_off(&[victim.to_owned()]).await?;
     wait_for_responses(run, 0, 50).await?;
-    cluster.environment.lab()?.wait_for_output(&["node", "ls"], "fenced").await?;
+    cluster.environment.lab()?.wait_for_output(&["node", "ls"], "offline").await?;
     cluster.environment.lab()?.ctl(&["node", "rm", victim, "--yes"]).await?;
     print_line(&format!("{} {victim} is removed", run.elapsed()));
     let folder = cluster.environment.lab()?.dir.join("nodes").join(victim);

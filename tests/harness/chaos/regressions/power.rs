@@ -74,7 +74,7 @@ pub(super) async fn witness(run: &mut ChaosRun) -> anyhow::Result<()> {
     print_line(&format!("{} cleo, the witness, off", run.elapsed()));
     let instances = cluster.environment.instance_runs()?.len();
     cluster.power_off(&["cleo".to_owned()]).await?;
-    cluster.environment.lab()?.wait_for_output(&["node", "ls"], "fenced").await?;
+    cluster.environment.lab()?.wait_for_output(&["node", "ls"], "offline").await?;
     for number in 0..run.ledgers.len() {
         wait_for_responses(run, number, 50).await?;
     }
