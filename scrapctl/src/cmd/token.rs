@@ -1,9 +1,12 @@
 //! Implements the `token` commands and `node add`. Both create a secret that is shown only once.
 
+use std::collections::BTreeSet;
+
 use scrap_schema::access::{Invited, Role};
-use scrap_schema::api::{TokenBody, TokenMade};
+use scrap_schema::api::{GrainView, TokenBody, TokenMade};
 use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;
+use scrap_schema::spec::Labels;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
 
 use super::names::TOKEN;
@@ -11,6 +14,7 @@ use super::{Ctx, show};
 use crate::cli::{ListArgs, NodeAddArgs, TokenCommand, TokenCreateArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
+use crate::render::text::clean;
 use crate::render::tokens;
 
 /// Runs a `token` command.
@@ -41,7 +45,7 @@ pub(crate) fn parse_connection_string(text: &str) -> Result<ConnectionString> {
 
 async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<()> {
     let TokenCreateArgs { name, role, owner, grains, expires } = args;
-    let mut grains: scrap_schema::spec::Labels = grains.into_iter().collect();
+    let mut grains: Labels = grains.into_iter().collect();
     let role = match owner {
         Some(owner) => {
             grains.insert("owner".to_owned(), owner);
@@ -51,6 +55,7 @@ async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<()> {
     };
     let body = TokenBody { name, role, grains, node: None, expires: Some(expires) };
     let created: TokenMade = ctx.client.post(&["tokens"], &body).await?;
+    warn_of_unknown_owner(ctx, &body.grains).await;
     if !ctx.is_for_people() {
         return show::text(ctx, &created, |_| String::new());
     }
@@ -66,6 +71,25 @@ async fn create(ctx: &Ctx, args: TokenCreateArgs) -> Result<()> {
         created.bearer
     ));
     Ok(())
+}
+
+/// Prints a warning if no grain has the owner among these labels, which is usually a typo.
+pub(super) async fn warn_of_unknown_owner(ctx: &Ctx, labels: &Labels) {
+    let Some(owner) = labels.get("owner") else { return };
+    // If the request fails, the token or the link was still created.
+    let Ok(grains) = ctx.client.get::<Vec<GrainView>>(&["grains"]).await else { return };
+    let owners = grains.iter().filter_map(|it| it.metadata.labels.get("owner"));
+    let owners: BTreeSet<&str> = owners.map(String::as_str).collect();
+    if owners.contains(owner.as_str()) {
+        return;
+    }
+    let known = Vec::from_iter(owners).join(", ");
+    let known = if known.is_empty() { known } else { format!("; known owners: {known}") };
+    ctx.print.note(&format!(
+        "warning: no grain has the label owner={}{}\n  hint: check the spelling, or add the label: scrapctl edit grain NAME",
+        clean(owner),
+        clean(&known)
+    ));
 }
 
 /// The file in which `install.sh` records from where it has installed SCRAP.

@@ -14,7 +14,7 @@ use scrap_schema::problem::Code;
 use tokio::net::TcpListener;
 
 use self::gateway::Gateway;
-use super::{Ctx, forward, operation, show};
+use super::{Ctx, forward, operation, show, token};
 use crate::cli::UiArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -32,6 +32,7 @@ async fn print_link(ctx: &Ctx, args: UiArgs) -> Result<()> {
     let grains = args.owner.into_iter().map(|owner| ("owner".to_owned(), owner)).collect();
     let body = LinkBody { role, grains, expires: args.expires, device: args.device };
     let link: LinkView = ctx.client.post(&["session", "links"], &body).await?;
+    token::warn_of_unknown_owner(ctx, &body.grains).await;
     if !ctx.is_for_people() {
         return show::text(ctx, &link, |_| String::new());
     }

@@ -1,12 +1,12 @@
 //! Tests hints that need more than the response to the request that has failed.
 
-use scrap_schema::api::{DryRun, GrainState};
+use scrap_schema::api::{DryRun, GrainState, LinkView};
 use scrap_schema::operation::{OperationState, Summary};
 use scrap_schema::problem::Code;
 use scrap_schema::spec::Workload;
 
 use crate::fake::{FakeNode, Reaction};
-use crate::values::{ended, grain, node};
+use crate::values::{ago, ended, grain, node};
 use crate::{accepted, command, command_output, ok, problem, run, run_on_terminal, run_with_stdin};
 
 #[test]
@@ -108,4 +108,26 @@ fn removal_of_a_node_is_refused_before_the_question() {
     let removals: Vec<String> =
         fake.lines().into_iter().filter(|line| !line.contains("dryRun")).collect();
     assert!(matches!(&removals[..], [only] if only.contains("/bob")), "{removals:?}");
+}
+
+#[test]
+fn link_for_an_owner_without_grains_has_a_warning() {
+    let fake = FakeNode::start(|seen, _| match seen.line.as_str() {
+        "POST /v1/session/links" => {
+            let (code, url) = ("a".to_owned(), "https://ada/ui/#code=a".to_owned());
+            ok(&LinkView { code, url, valid_until: ago(0), has_certificate: true })
+        }
+        "GET /v1/grains" => {
+            let mut notes = grain("notes");
+            notes.metadata.labels.insert("owner".to_owned(), "ana".to_owned());
+            ok(&[notes])
+        }
+        _ => problem(Code::NotFound, 404, "no"),
+    });
+    for (owner, has_warning) in [("ana", false), ("Ana", true)] {
+        let ran = run(&[&fake.address], &["ui", "--link", "--owner", owner]);
+        assert_eq!((ran.status, ran.stdout.as_str()), (0, "https://ada/ui/#code=a\n"), "{ran:?}");
+        let warning = format!("no grain has the label owner={owner}; known owners: ana\n");
+        assert_eq!(ran.stderr.contains(&warning), has_warning, "{ran:?}");
+    }
 }
