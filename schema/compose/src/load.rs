@@ -120,7 +120,11 @@ impl Reader<'_> {
     pub(crate) fn read_text(&mut self, at: &Node, path: &str, role: FileRole) -> Option<String> {
         let reason = match self.files.read(path) {
             Ok(Entry::File { content, .. }) if content.len() > FILE_BYTES_MAX => {
-                "it is larger than 1 MiB".to_owned()
+                let message = format!(
+                    "`{path}` is too large: the limit for compose files and files of variables is 1 MiB"
+                );
+                self.refuse(at, &message, "move large content to a file that a service mounts");
+                return None;
             }
             Ok(Entry::File { content, .. }) => {
                 // The minimum limits the number of files.

@@ -430,6 +430,12 @@ fn expansion_is_bounded() {
 }
 
 #[test]
+fn large_file_is_refused_with_its_limit() {
+    let found = text(&run(with("") + &"#".repeat(1 << 20), &[]).err().unwrap());
+    assert!(found.contains("is 1 MiB [move large content"), "{found}");
+}
+
+#[test]
 fn compose_files_differ_from_manifests() {
     for (text, expected) in [
         ("\u{feff}services:\r\n  a: {}", true),
