@@ -35,7 +35,7 @@ pub(crate) enum ComposeCommand {
     /// Check whether SCRAP can run a compose project, and list what differs from Docker; needs no cluster
     #[command(after_help = "Exit status: 0 if SCRAP can run it, otherwise 2.")]
     Check {
-        /// The compose file, and files that override it
+        /// The compose file, and files that override it; `-f FILE` also works, as in Docker
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
