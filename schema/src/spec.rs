@@ -97,7 +97,7 @@ document::spec_and_document! {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     /// Names of secrets (`scrapctl secret`) that the grain reads as files.
-    /// `SCRAP_SECRETS` contains the path of their folder, which is `/run/secrets` in a container. The files are in
+    /// `SCRAP_SECRETS` contains the path of their directory, which is `/run/secrets` in a container. The files are in
     /// memory, and only on the node where the grain runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<Name>,
@@ -244,7 +244,7 @@ pub const IDS_MAX: u32 = 100_000_000;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Resources {
-    /// Processor cores that the node reserves for the grain. The grain cannot use more.
+    /// CPU cores that the node reserves for the grain. The grain cannot use more.
     /// The default does not limit a program of the template `process`.
     /// With `auto`, an application can use all cores of its node. The API returns this as 0.
     #[serde(with = "auto")]
@@ -292,7 +292,7 @@ impl Default for Resources {
 /// The limits of a grain, which can change while it runs. Zero means none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Processor cores.
+    /// CPU cores.
     pub cpu: MilliCpu,
     /// Main memory.
     pub memory: Bytes,
