@@ -1,11 +1,11 @@
-// The browser of `make bench BENCH=dashboard`. It measures the first screen, opens dashboards, prints one line, and
-// keeps them open until its input ends.
-import { once } from 'node:events';
+// The browser of `make bench BENCH=dashboard`. It measures the first screen, and prints one line. Each line of its
+// input is the number of dashboards to have open, which it confirms with another line.
+import { createInterface } from 'node:readline';
 import { type BrowserContextOptions, chromium, type Page } from 'playwright-core';
 
 const LOADS = 7;
-const [link = '', dashboards] = process.argv.slice(2);
-const browser = await chromium.launch({ executablePath: 'tests/idle-chromium' });
+const [link = ''] = process.argv.slice(2);
+const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium' });
 
 /** Opens the overview with an empty cache. Returns when it shows grains, with the time since the navigation began. */
 async function openOverview(url: string, options: BrowserContextOptions = {}): Promise<[Page, number]> {
@@ -36,8 +36,12 @@ for (let at = 0; at < LOADS; at++) {
   times.push(Math.round(time));
   await page.close();
 }
-for (let at = 0; at < Number(dashboards); at++) await openOverview(url, { storageState });
 times.sort((a, b) => a - b);
 console.log(`first screen: ${files} kB of files and ${data} kB of data, usable after ${times.join(', ')} ms`);
-await once(process.stdin.resume(), 'end');
+const open: Page[] = [];
+for await (const line of createInterface(process.stdin)) {
+  for (const page of open.splice(Number(line))) await page.close();
+  while (open.length < Number(line)) open.push((await openOverview(url, { storageState }))[0]);
+  console.log(open.length);
+}
 await browser.close();

@@ -20,7 +20,7 @@ impl Samples {
     }
 
     /// Returns the duration that this percentage of the samples does not exceed.
-    fn percentile(&self, percent: usize) -> Duration {
+    pub(crate) fn percentile(&self, percent: usize) -> Duration {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
         let at = (sorted.len() * percent).div_ceil(100).max(1) - 1;

@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 use scrap_schema::api::OperationView;
 use scrap_schema::operation::OperationState;
 use scrap_tests::cluster::grain::Guestbook;
-use scrap_tests::cluster::writer::Writer;
+use scrap_tests::cluster::writer::{Writer, WriterReport};
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, wait_for};
 use serde_json::json;
 
@@ -45,50 +45,61 @@ pub(crate) async fn migrate() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::start(LocalClusterSpec::new(3).default_timing()).await?;
         let book = cluster.create_guestbook("ada", 1).await?;
         fill(&book, bytes).await?;
-        print_migrations(&cluster, &book, size_name, 2).await?;
+        let mut moves = Moves::default();
+        let report = moves.measure(&cluster, &book).await?;
+        moves.print(size_name);
+        let lost = report.missing(&book.entries().await?).len();
+        println!(
+            "   {size_name}: lost acknowledged writes: {lost} of {}",
+            report.acknowledged.len()
+        );
         cluster.end().await?;
     }
     Ok(())
 }
 
-/// Moves a guestbook from node `ada` around the cluster this many times, while a client writes.
-pub(crate) async fn print_migrations(
-    cluster: &LocalCluster,
-    book: &Guestbook,
-    name: &str,
-    rounds: usize,
-) -> anyhow::Result<()> {
-    let mut reported_downtime = Samples::default();
-    let mut measured_downtime = Samples::default();
-    let mut total_time = Samples::default();
-    let writer = Writer::start(book);
-    for to in ["bob", "cy", "ada"].repeat(rounds) {
-        writer.wait_for_writes(50, SOON).await?;
-        let before = writer.report().outages.len();
-        let began = Instant::now();
-        let body = json!({"to": to});
-        let operation: OperationView = cluster.api.post("/v1/grains/book/migrate", &body).await?;
-        let ended = cluster.api.wait_for_operation(operation.id, 5 * SOON).await?;
-        total_time.add(began.elapsed());
-        ensure!(ended.state == OperationState::Succeeded, "{ended:#?}");
-        writer.wait_for_writes(50, SOON).await?;
-        let reported = ended.summary.downtime_ms.context("the operation reports no downtime")?;
-        reported_downtime.add(Duration::from_millis(reported));
-        let report = writer.report();
-        let outages = report.outages.get(before..).unwrap_or_default();
-        measured_downtime.add(outages.iter().max().copied().unwrap_or_default());
+/// The times of migrations.
+#[derive(Default)]
+pub(crate) struct Moves {
+    reported_downtime: Samples,
+    pub(crate) measured_downtime: Samples,
+    total_time: Samples,
+}
+
+impl Moves {
+    /// Moves a guestbook from node `ada` around the cluster twice, while a client writes.
+    pub(crate) async fn measure(
+        &mut self,
+        cluster: &LocalCluster,
+        book: &Guestbook,
+    ) -> anyhow::Result<WriterReport> {
+        let writer = Writer::start(book);
+        for to in ["bob", "cy", "ada"].repeat(2) {
+            writer.wait_for_writes(50, SOON).await?;
+            let before = writer.report().outages.len();
+            let began = Instant::now();
+            let body = json!({"to": to});
+            let operation: OperationView =
+                cluster.api.post("/v1/grains/book/migrate", &body).await?;
+            let ended = cluster.api.wait_for_operation(operation.id, 5 * SOON).await?;
+            self.total_time.add(began.elapsed());
+            ensure!(ended.state == OperationState::Succeeded, "{ended:#?}");
+            writer.wait_for_writes(50, SOON).await?;
+            let reported =
+                ended.summary.downtime_ms.context("the operation reports no downtime")?;
+            self.reported_downtime.add(Duration::from_millis(reported));
+            let report = writer.report();
+            let outages = report.outages.get(before..).unwrap_or_default();
+            self.measured_downtime.add(outages.iter().max().copied().unwrap_or_default());
+        }
+        writer.end().await
     }
-    let report = writer.end().await?;
-    let entries = book.entries().await?;
-    println!("   {name}: reported downtime:       {reported_downtime}");
-    println!("   {name}: measured downtime:       {measured_downtime}");
-    println!("   {name}: whole migration:         {total_time}");
-    println!(
-        "   {name}: lost acknowledged writes: {} of {}",
-        report.missing(&entries).len(),
-        report.acknowledged.len()
-    );
-    Ok(())
+
+    pub(crate) fn print(&self, name: &str) {
+        println!("   {name}: reported downtime:       {}", self.reported_downtime);
+        println!("   {name}: measured downtime:       {}", self.measured_downtime);
+        println!("   {name}: whole migration:         {}", self.total_time);
+    }
 }
 
 pub(crate) async fn failover() -> anyhow::Result<()> {
