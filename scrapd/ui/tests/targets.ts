@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Schemas, Target } from '../src/api/types';
 import {
-  checkAccessibility, click, confirm, dialog, field, open, page, scenario, see, shownCommand,
+  checkAccessibility, click, confirm, dialog, field, open, page, row, scenario, see, shownCommand,
 } from './browser';
 import { apply, folder, read, scrapctl, settingsOf, shell, startSftpServer } from './cluster';
 
@@ -16,8 +16,11 @@ async function fillForm(kind: string, values: Record<string, string>): Promise<v
   for (const [label, value] of Object.entries({ Name: 'extra', ...values })) await field(label).fill(value);
 }
 
-/** Submits the form, and then runs its command in the same initial state. `secret` is the input of the command. */
-async function compareWithCommand(result: RegExp, secret = '/dev/null'): Promise<void> {
+/**
+ * Submits the form, waits for `state` in the target's row, and then runs the form's command in the same initial state.
+ * `secret` is the input of the command.
+ */
+async function compareWithCommand(state: RegExp, secret = '/dev/null'): Promise<void> {
   const policies = await read<Schemas['PolicyView'][]>('/v1/policies');
   const takeObjects = async () => {
     const objects = await settingsOf('targets', 'policies');
@@ -28,9 +31,9 @@ async function compareWithCommand(result: RegExp, secret = '/dev/null'): Promise
   const command = await shownCommand();
   await click('Test and back up', dialog());
   await see((await scrapctl('backup', 'key')).trim(), dialog());
-  assert.match(await dialog().innerText(), result);
   await checkAccessibility();
   await confirm('Close');
+  await see(state, row('extra'));
   const ofForm = await takeObjects();
   // The command fails after it has created the objects if the server does not respond.
   await shell(`{ ${command}; } <${secret} || true`);
@@ -65,25 +68,29 @@ scenario('target_on_the_own_disk_of_its_node_is_not_saved_without_consent', asyn
 });
 
 scenario('target_on_a_disk_is_that_of_the_command', async () => {
-  await compareWithCommand(/is saved, with [1-9] backups?.*on the same disk/s);
+  await compareWithCommand(/on the same disk/);
 });
 
 scenario('target_on_an_sftp_server_is_that_of_the_command', async () => {
   const location = await startSftpServer();
   const [key, hostKey] = [await shell('cat client'), await shell('cat host.pub')];
   await fillForm('sftp server', { 'Location': location, 'Private key': key.trim(), 'Host key': hostKey });
-  await compareWithCommand(/is saved, with [1-9] backups?\s+Keep the recovery key/, 'client');
+  await compareWithCommand(/Last backup/, 'client');
 });
 
 // The server has no TLS and no buckets, so this test replaces the state of the target.
 scenario('target_in_a_bucket_is_that_of_the_command', async () => {
-  const status: Target['status'] = { busy: false, failing: [], backups: 2 };
-  await page.route('**/v1/targets/extra', (route) => route.fulfill({ json: { status } }));
+  // The first poll is lost, the second one ends the test of the target, and the first backups never end.
+  let polls = 0;
+  await page.route('**/v1/targets/extra', (route) => {
+    const status: Target['status'] = { busy: ++polls > 2, failing: [], backups: 0 };
+    return polls === 1 ? route.abort() : route.fulfill({ json: { status } });
+  });
   await shell('echo key >s3-key');
   const server = createServer().listen(0, '127.0.0.1').unref();
   await once(server, 'listening');
   const bucket = `https://127.0.0.1:${(server.address() as AddressInfo).port}/scrap`;
   await fillForm('S3', { 'Bucket': bucket, 'Access key ID': 'id', 'Secret access key': 'key' });
-  await compareWithCommand(/is saved/, 's3-key');
+  await compareWithCommand(/s3:https/, 's3-key');
   await page.unrouteAll();
-});
+}, /ERR_FAILED .*targets\/extra/);

@@ -2,16 +2,15 @@
 import { useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 import { Action, type Outcome } from '../actions/action';
-import { api, ApiError, body, named, newSecretName, putSecret } from '../api/client';
+import { api, ApiError, body, named, newSecretName, problemOf, putSecret } from '../api/client';
 import { pause } from '../api/streams';
 import type { Schemas, Target } from '../api/types';
 import { nodes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { CheckField, NameField, Segments, SelectField, TextField } from '../parts/fields';
 import { Check } from '../parts/layout';
-import { Secret, Sentence } from '../parts/text';
+import { Secret } from '../parts/text';
 import { inSequence, option, scrapctl } from '../text/command';
-import { capital, count } from '../text/format';
 
 type Report = (progress: string) => void;
 
@@ -40,11 +39,13 @@ export async function policiesWith(targets: string[]) {
   }));
 }
 
-async function untilIdle(name: string, report: Report): Promise<Target['status']> {
+async function untilIdle(name: string): Promise<Target['status']> {
   for (;;) {
-    const { status } = await body(api.GET('/v1/targets/{name}', named(name)));
-    if (!status.busy) return status;
-    if (status.job) report(capital(status.job));
+    const target = await body(api.GET('/v1/targets/{name}', named(name))).catch((error: unknown) => {
+      // A phone loses its requests when it is locked. The target exists by now, so the form could not be sent again.
+      if (problemOf(error).status > 0) throw error;
+    });
+    if (target && !target.status.busy) return target.status;
     await pause(POLL_MS);
   }
 }
@@ -67,7 +68,7 @@ async function createTested(name: string, spec: Schemas['TargetSpec'], allowsOwn
   }
   report('Testing the target');
   await api.POST('/v1/apply', { body: [{ apiVersion: 'scrap/v1', kind: 'BackupTarget', metadata: { name }, spec }] });
-  const { failure, notices = [] } = await untilIdle(name, () => undefined);
+  const { failure, notices = [] } = await untilIdle(name);
   if (!failure && (allowsOwnDisk || notices.every((it) => it.code !== 'target-on-own-disk'))) return;
   await api.DELETE('/v1/targets/{name}', { params: { path: { name }, query: { force: true } } });
   if (!failure) throw new OwnDiskError(spec.node ?? '');
@@ -77,24 +78,16 @@ async function createTested(name: string, spec: Schemas['TargetSpec'], allowsOwn
   throw new ApiError({ status: 0, detail: 'the target does not work, so it is not saved', errors, hint });
 }
 
-async function backUpAll(name: string, report: Report): Promise<Outcome> {
+/** Does not wait for the first backups: they can take hours, and are useless without the recovery key. */
+async function startBackups(name: string): Promise<Outcome> {
   await api.POST('/v1/apply', { body: await policiesWith([name]) });
-  report('Making the first backups');
-  const { backups, failing, failure, notices = [] } = await untilIdle(name, report);
-  const untested = (await body(api.GET('/v1/backups')))
-    .filter(({ status }) => status.target === name && status.testFailure).map((it) => it.status.grain);
-  const warnings = [
-    failing.length > 0 && `the backups of ${failing.join(', ')} have failed`,
-    untested.length > 0 && `the restore tests of ${untested.join(', ')} have failed`,
-    failure?.error.what,
-    ...notices.map((it) => it.message),
-  ];
   const { key } = await body(api.GET('/v1/recovery-key'));
   const content = (
     <div class="fields">
       <ul class="checks">
-        <Check tone="ok" title={`Target ${name} is saved, with ${count(backups, 'backup')}`} />
-        {warnings.map((it) => it && <Check key={it} tone="warn" title={<Sentence text={it} />} />)}
+        <Check tone="ok" title={`Target ${name} is saved`}>
+          The first backups run in the background. Backups → Targets shows their progress.
+        </Check>
       </ul>
       <p><b>{KEEP_THE_KEY}</b> Also keep the location of the target, and its login.</p>
       <Secret label="recovery key" text={key} />
@@ -137,7 +130,7 @@ export function NewTarget() {
         if (!isDisk) await api.DELETE('/v1/secrets/{name}', named(secret)).catch(() => undefined);
         throw error;
       });
-    return backUpAll(name.value, report);
+    return startBackups(name.value);
   };
   const choose = (it: keyof typeof KINDS) => ([kind.value, place.value, key.value] = [it, '', '']);
   return (

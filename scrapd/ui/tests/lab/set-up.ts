@@ -65,10 +65,12 @@ scenario('target_on_an_sftp_server_gets_a_backup', async () => {
   await click('Test and back up', dialog());
   await see('is saved', dialog());
   await picture('target');
-  assert.match(await dialog().innerText(), /is saved, with 2 backups\s+Keep the recovery key/);
+  assert.match(await dialog().innerText(), /Keep the recovery key/);
   await confirm('Close');
+  await open('backups/targets');
+  await see('Last backup', row('nas'));
   await open('');
-  await see('Backed up', app('notes'));
+  await see(/Backed up.*restore tested/, app('notes'));
   await picture('overview');
 });
 
