@@ -84,6 +84,18 @@ scenario('compose_form_stores_the_files', async () => {
   await checkAccessibility();
 }, EARLY_LOG);
 
+scenario('compose_form_advises_a_retry_only_if_it_can_store_the_files', async () => {
+  for (const [status, hint] of [[400, 'use smaller files'], [503, 'apply the files again']] as const) {
+    await pasteProject();
+    await see('No change in grain blog', dialog());
+    const json = { detail: 'it is rejected', hint: 'use smaller files' };
+    await page.route('**/v1/grains/blog/source', (it) => it.fulfill({ status, json }), { times: 1 });
+    await click('Apply now', dialog());
+    await see(hint, dialog());
+  }
+  await open('grains/blog/compose');
+}, /status of (400|503) .*blog\/source/);
+
 scenario('edit_of_a_comment_is_saved', async () => {
   await field('Content of compose.yaml').fill(COMPOSE.replace('The blog', HOSTILE));
   await click('Review');

@@ -151,7 +151,12 @@ export async function review(files: Schemas['PrepareBody'], command: string, onA
 
 async function storeSource(name: string, source: Schemas['ProjectSource']): Promise<void> {
   await api.PUT('/v1/grains/{name}/source', { ...named(name), body: source }).catch((error: unknown) => {
-    const detail = `the application is applied, but its files are not stored: ${problemOf(error).detail}`;
-    throw new ApiError({ status: 0, detail, hint: 'close this dialog, and apply the files again' });
+    const { status, detail, hint } = problemOf(error);
+    const isTransient = status === 0 || status >= 500;
+    throw new ApiError({
+      status: 0,
+      detail: `the application is applied, but its files are not stored: ${detail}`,
+      hint: isTransient ? 'close this dialog, and apply the files again' : hint,
+    });
   });
 }
