@@ -105,6 +105,7 @@ scenario('limited_operator_creates_a_grain_with_its_labels', () => inNewPage(asy
 
 scenario('wrong_and_revoked_tokens_lead_to_the_sign_in_page', () => inNewPage(async () => {
   await openNode();
+  await see('scrapctl ui --link --role admin');
   await signIn('scrap_wrong');
   await page.getByRole('alert').waitFor();
   await checkAccessibility();

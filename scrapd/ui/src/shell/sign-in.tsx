@@ -89,7 +89,10 @@ export function SignIn() {
         <Card title="From a terminal">
           <div class="fields">
             <div><p>Open the dashboard, already signed in:</p><Command text="scrapctl ui" /></div>
-            <div><p>Or print a one-time link for a phone:</p><Command text="scrapctl ui --link" /></div>
+            <div>
+              <p>Or print a one-time link for an admin's phone:</p><Command text="scrapctl ui --link --role admin" />
+            </div>
+            <div><p>For a family member, such as ana:</p><Command text="scrapctl ui --link --owner ana" /></div>
           </div>
         </Card>
       )}
