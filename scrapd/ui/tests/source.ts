@@ -84,6 +84,12 @@ scenario('compose_form_stores_the_files', async () => {
   await checkAccessibility();
 }, EARLY_LOG);
 
+scenario('stored_files_are_not_listed_as_a_secret', async () => {
+  assert.match(await scrapctl('api', 'get', '/v1/secrets'), /compose-source-blog/);
+  await open('settings/secrets');
+  assert.doesNotMatch(await card('Secrets').innerText(), /compose-source/);
+});
+
 scenario('compose_form_advises_a_retry_only_if_it_can_store_the_files', async () => {
   for (const [status, hint] of [[400, 'use smaller files'], [503, 'apply the files again']] as const) {
     await pasteProject();

@@ -10,6 +10,9 @@ import { Table } from '../parts/table';
 import { scrapctl } from '../text/command';
 import { ago } from '../text/format';
 
+/** The secrets with stored compose projects. The second form is for grains with long names. */
+const PROJECT = /^compose-(source|hashed)-/;
+
 function SetSecret({ existing }: { existing?: string }) {
   const [name, value] = [useSignal(existing ?? ''), useSignal('')];
   return (
@@ -38,7 +41,10 @@ function Buttons({ name }: { name: string }) {
 }
 
 export function Secrets() {
-  const secrets = useRead((query) => body(api.GET('/v1/secrets', { params: { query } })), [], { everyMs: 30_000 });
+  const secrets = useRead(async (query) => {
+    const all = await body(api.GET('/v1/secrets', { params: { query } }));
+    return all.filter((it) => !PROJECT.test(it.name));
+  }, [], { everyMs: 30_000 });
   return (
     <Card title="Secrets" aside={<ActionButton needs="manageSecrets" dialog={<SetSecret />}>New secret…</ActionButton>}>
       <Loaded from={secrets}>
