@@ -86,7 +86,7 @@ export function ChosenEntry(
     }
   };
   return (
-    <Card title={`Grain ${project.name}`} aside="Note its passwords: the dashboard never shows them again">
+    <Card title={`Grain ${project.name}`} aside="Note the passwords in .env: the dashboard never shows them again">
       <ul class="steps">{project.notes.map((it) => <li key={it}><Sentence text={it} /></li>)}</ul>
       {problem.value && <ProblemNote problem={problem.value} />}
       <footer>
