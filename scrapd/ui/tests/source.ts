@@ -106,6 +106,7 @@ scenario('edit_of_a_comment_is_saved', async () => {
   await field('Content of compose.yaml').fill(COMPOSE.replace('The blog', HOSTILE));
   await click('Review');
   await see('No change in grain blog', dialog());
+  assert.equal(await dialog().locator('.command').count(), 0);
   assert.deepEqual(await changedLines(), ['− # The blog', `+ # ${HOSTILE.replace('\u202e', '\\u202e')}`]);
   await checkAccessibility();
   await applyReviewed();

@@ -4,7 +4,6 @@ import { api, body, named, problemOf } from '../api/client';
 import type { Grain, Source, SourceEdit } from '../api/types';
 import { type Review, reviewPrepared } from '../create/apply';
 import { Check } from '../parts/layout';
-import { scrapctl } from '../text/command';
 import { diff } from '../text/diff';
 import { visible } from '../text/format';
 import { isSame, textOf } from './draft';
@@ -103,15 +102,13 @@ export async function reviewEdit(grain: Grain, source: Source, edit: Edit, revie
     // The user has seen the notices about the stored files.
     sendEdit(name, source, {}, true).then((it) => it.notices, (): string[] => []),
   ]);
-  const composeFiles = source.files.filter((it) => it.role === 'compose').map((it) => it.path);
-  const merged = [...new Set([...composeFiles, ...Object.keys(edit.files ?? {}).filter(isOverride)])]
-    .filter((it) => edit.files?.[it] !== null);
   const warnings = [...(source.current ? [] : [OUTDATED]), ...(followsGit(grain) ? [FOLLOWS_GIT] : [])];
   const unused = await unusedVariables(name, source, edit, prepared.manifests);
   const notices = [...warnings, ...unused, ...prepared.notices.filter((it) => !known.includes(it))];
   let stored: unknown;
   await reviewPrepared({ ...prepared, notices }, {
-    command: scrapctl('apply', merged.map((it) => ['-f', `${name}/${it}`])),
+    // `scrapctl` has no command that edits the stored files.
+    command: '',
     hasOwnChanges: true,
     // A second attempt in the same dialog would have an outdated revision.
     before: async () => (stored ??= await sendEdit(name, source, edit)),

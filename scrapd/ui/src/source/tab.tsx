@@ -122,7 +122,7 @@ function revealProblem(): void {
 
 function reviewUndo(grain: Grain, source: Source): Promise<void> {
   return reviewEdit(grain, source, { undo: true }, {
-    title: 'Undo the last change', button: 'Undo now', command: '',
+    title: 'Undo the last change', button: 'Undo now',
     changes: (
       <Check tone="plan" title="Go back to the previous files and variables">
         The data of the application stays as it is.
