@@ -76,10 +76,10 @@ scenario('orphan_is_forked_promoted_and_deleted', async () => {
   await confirm('Create now', 'Succeeded');
   await click('Promote…');
   await confirm('Promote now', 'Succeeded');
-  await until('the previous data are an orphan', async () => (await orphans()).some((it) => it.id !== first?.id));
+  await until('the previous data is an orphan', async () => (await orphans()).some((it) => it.id !== first?.id));
   await open(`orphans/${(await orphans()).find((it) => it.id !== first?.id)?.id ?? ''}`);
   await click('Delete…');
-  await field('I do not need these data any more').check();
+  await field('I do not need this data any more').check();
   await confirm('Delete permanently', 'Succeeded');
 }, /status of 4\d\d .*orphans/);
 
@@ -103,7 +103,7 @@ scenario('page_shows_the_age_of_its_state_without_a_majority', async () => {
   await see(`${serving} has no contact with a leader`);
   await open('');
   await see(/last known state of .* old/);
-  await see('The present state is unknown');
+  await see('The current state is unknown');
   await see(/^(was |unknown)/, app('wiki'));
   await see(`Node ${victim} does not answer`, page.locator('.note.bad'));
   await see('unreachable', row(victim, card('Nodes')));

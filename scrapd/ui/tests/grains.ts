@@ -82,7 +82,7 @@ scenario('move_shows_downtime_and_loss_before_its_button', async () => {
 
 scenario('summary_shows_copies_usage_and_downtime', async () => {
   await see('Move', card('Downtime in'));
-  await see('Copy in zone', card('Where the data are'));
+  await see('Copy in zone', card('Where the data is'));
   await until('three charts are drawn', async () => (await card('Usage').locator('canvas').count()) === 3);
   await screenshot('grain', 'dark', { width: 1440, height: 1000 });
   await Promise.all([page.waitForResponse(/usage\?range=90d/), click('90 d')]);

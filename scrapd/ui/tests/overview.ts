@@ -147,7 +147,7 @@ scenario('keyboard_reaches_a_grain_and_its_dialog', async () => {
   await see('wiki', dialog());
   await checkAccessibility();
   await page.keyboard.press('Enter');
-  await see('Where the data are');
+  await see('Where the data is');
   const stop = page.getByRole('button', { name: 'Stop…' });
   const hasFocus = () => stop.evaluate((it) => it === document.activeElement);
   await until('the button has the focus', () => page.keyboard.press('Tab').then(hasFocus));

@@ -9,7 +9,7 @@ import { count, dayAndClock } from '../text/format';
 import { Action, done, finished, started } from './action';
 
 const POLL_MS = 1000;
-const STOP_AND_START: [string, string] = ['A stop and a start', 'It is stopped while its data change'];
+const STOP_AND_START: [string, string] = ['A stop and a start', 'It is stopped while its data changes'];
 
 function lossSince(time: string): [string, string] {
   return ['Newer writes', `Those since ${dayAndClock(time)} are kept only in a snapshot`];
@@ -99,7 +99,7 @@ export function RestoreBackup({ status, backup }: { status: BackupStatus; backup
       )}
       effects={replaces
         ? { downtime: STOP_AND_START, loss: lossSince(backup.time) }
-        : { downtime: ['None', 'A grain is created'], loss: ['None', 'No data are replaced'] }}
+        : { downtime: ['None', 'A grain is created'], loss: ['None', 'No data is replaced'] }}
       plan={() => body(call(true))} run={() => started(call(false))}>
       <CheckField label="Restore it as a new grain" value={asNew} />
       {asNew.value && <NameField label="Name of the new grain" value={newName} />}
@@ -114,7 +114,7 @@ export function VerifyTarget({ name }: { name: string }) {
   };
   return (
     <Action title={`Verify ${name}`} button="Verify now" command={scrapctl('target', 'verify', name)} run={run}>
-      <p>All data on the target are read, and compared with their checksums.</p>
+      <p>All data on the target is read, and compared with its checksums.</p>
     </Action>
   );
 }

@@ -64,8 +64,8 @@ export function PromoteOrphan({ orphan: { id, grainName } }: Props) {
     <Action title={`Make the orphan the data of ${grainName ?? 'its grain'}`} button="Promote now" isDangerous
       command={scrapctl('orphan', 'promote', id)} plan={() => body(call(true))} run={run}
       effects={{
-        downtime: ['A stop and a start', 'The grain is stopped while its data change'],
-        loss: ['Newer writes', 'The present data are kept only as an orphan'],
+        downtime: ['A stop and a start', 'The grain is stopped while its data changes'],
+        loss: ['Newer writes', 'The current data is kept only as an orphan'],
       }} />
   );
 }
@@ -86,7 +86,7 @@ export function DiscardOrphan({ orphan: { id, grainName, newer } }: Props) {
       effects={{
         downtime: ['None', 'The grain is not stopped'], loss: [`About ${size(newer)}`, 'The writes of the orphan'],
       }}>
-      <CheckField label="I do not need these data any more" value={isSure} required />
+      <CheckField label="I do not need this data any more" value={isSure} required />
     </Action>
   );
 }

@@ -17,7 +17,7 @@ import { capital, dayAndClock, size, visible } from '../text/format';
 import { apiUrl, filesUrl, type Source, sourceIn } from './source';
 
 const POLL_MS = 300;
-/** The folder with all data of an application. The others belong to SCRAP. */
+/** The directory with all data of an application. The others belong to SCRAP. */
 const VOLUMES = '/volumes';
 
 interface EntryProps {
@@ -30,7 +30,7 @@ function pathOf({ folder, file }: EntryProps): string {
   return `${folder.replace(/\/$/, '')}/${file.name}`;
 }
 
-/** Takes a snapshot of the present state, and returns its name. */
+/** Takes a snapshot of the current state, and returns its name. */
 async function keepSnapshot(grain: string): Promise<string> {
   const name = `before-restore-${new Date().toISOString().replace(/[-:Z]/g, '').replace(/[T.]/g, '-')}`;
   let operation = await body(api.POST('/v1/grains/{name}/snapshots', { ...named(grain), body: { name } }));
@@ -62,7 +62,7 @@ function PutBack(entry: EntryProps) {
     const response = await send(new Request(apiUrl(source, 'download', pathOf(entry), true), { headers }));
     const isArchive = /[+-]tar\b/.test(response.headers.get('content-type') ?? '');
     const content = await response.blob();
-    report('Keeping the present state as a snapshot');
+    report('Keeping the current state as a snapshot');
     const snapshot = await keepSnapshot(source.grain);
     report(`Writing it into ${source.grain}`);
     const query = isArchive ? { path: folder, unpack: true } : { path: pathOf(entry) };
@@ -73,7 +73,7 @@ function PutBack(entry: EntryProps) {
     return done(<>{path} is restored. The snapshot {snapshot} has the previous state.</>);
   };
   return (
-    <Action title={`Put ${file.kind === 'folder' ? 'a folder' : 'a file'} back into ${source.grain}`}
+    <Action title={`Put ${file.kind === 'folder' ? 'a directory' : 'a file'} back into ${source.grain}`}
       button="Put it back"
       command={putBackCommand(entry)} run={run}
       effects={{
@@ -81,7 +81,7 @@ function PutBack(entry: EntryProps) {
         loss: ['Files of the same name', 'They are replaced, and kept only in a snapshot'],
       }}>
       <p><code><bdi>{visible(pathOf(entry))}</bdi></code></p>
-      <p class="dim">The data passes through this browser, which is slow for large folders.</p>
+      <p class="dim">The data passes through this browser, which is slow for large directories.</p>
     </Action>
   );
 }
@@ -122,7 +122,7 @@ function Folder({ source, folder }: { source: Source; folder: string }) {
   return (
     <section class="card">
       <header>
-        <nav class="crumbs" aria-label="Folder">
+        <nav class="crumbs" aria-label="Directory">
           <a href={filesUrl(source, '/')}>Top</a>
           {parts.map((part, at) => <Fragment key={at}> / <a href={urlUpTo(at)}><bdi>{part}</bdi></a></Fragment>)}
         </nav>
@@ -130,13 +130,13 @@ function Folder({ source, folder }: { source: Source; folder: string }) {
       <Loaded from={listing}>
         {({ files, more }) => (
           <>
-            <Table key={url} rows={files} id={(it) => it.name} empty="This folder is empty." columns={[
+            <Table key={url} rows={files} id={(it) => it.name} empty="This directory is empty." columns={[
               { head: 'Name', class: 'text', cell: (it) => <EntryName {...entry(it)} /> },
               { head: 'Size', class: 'wide num', cell: (it) => it.kind === 'file' && size(it.size) },
               { head: 'Changed', class: 'wide', cell: (it) => dayAndClock(it.modified) },
               { head: 'Actions', class: 'buttons', cell: (it) => <Buttons {...entry(it)} /> },
             ]} />
-            {more && <p class="remark">The folder has more entries than this list contains.</p>}
+            {more && <p class="remark">The directory has more entries than this list contains.</p>}
           </>
         )}
       </Loaded>

@@ -19,7 +19,7 @@ export function needsAttention(status: BackupStatus): boolean {
   return backupProblem(status) !== undefined;
 }
 
-/** Returns the newest restore test. One from a node's own disk does not prove that the data survive this disk. */
+/** Returns the newest restore test. One from a node's own disk does not prove that the data survives this disk. */
 export function newestProof(statuses: BackupStatus[]): Schemas['RestoreTest'] | undefined {
   return highest(statuses.filter((it) => !it.onDiskOf).flatMap((it) => it.lastTest ?? []), (it) => Date.parse(it.at));
 }

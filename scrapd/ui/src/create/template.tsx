@@ -58,7 +58,7 @@ export function TemplateForm() {
           <TextField label="Command" value={script} required={!isContainer}
             help={isContainer
               ? 'Runs in sh. By default, the init system starts'
-              : 'Runs in sh, in the folder of its data'} />
+              : 'Runs in sh, in its data directory'} />
           <TextField label="Port" value={port} pattern="[0-9]{1,5}"
             help={network ? 'It is opened, and the health check connects to it' : 'The health check connects to it'} />
         </div>

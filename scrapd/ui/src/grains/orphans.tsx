@@ -17,7 +17,7 @@ export function Orphans({ rows }: { rows: Orphan[] }) {
     <a class="btn small" href={`/ui/orphans/${it.id}`}>Inspect<span class="sr"> {it.id}</span></a>
   );
   return (
-    <Card title="Orphans" aside="Diverged data that were kept instead of overwritten">
+    <Card title="Orphans" aside="Diverged data that was kept instead of overwritten">
       <Table rows={rows} id={(it) => it.id} empty="" columns={[
         { head: 'Grain', cell: (it) => <span class="name">{it.grainName ?? 'removed'}</span> },
         { head: 'On', class: 'text', cell: (it) => it.node },

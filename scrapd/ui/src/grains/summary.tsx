@@ -58,7 +58,7 @@ function Places({ grain }: { grain: Grain }) {
   };
   const old = (text: string | false) => (text ? <><b>{text}</b> old</> : <span class="dim">unknown</span>);
   return (
-    <Card title="Where the data are" aside={status.usage && `${size(status.usage.disk)} of files`}>
+    <Card title="Where the data is" aside={status.usage && `${size(status.usage.disk)} of files`}>
       <ul class="places">
         {status.node && (
           <Place icon="grain" name={status.node} age={<b>original</b>}

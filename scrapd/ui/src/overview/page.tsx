@@ -46,7 +46,7 @@ function calmSentence(all: Grain[], { orphans }: Cluster): string {
 
 function Hero({ all, view, problems = 0 }: { all: Grain[]; view?: Cluster; problems?: number }) {
   if (!isKnown(view)) {
-    return <div class="hero"><h1>The present state is unknown.</h1><Badge tone="bad">Outdated</Badge></div>;
+    return <div class="hero"><h1>The current state is unknown.</h1><Badge tone="bad">Outdated</Badge></div>;
   }
   const calm = view && calmSentence(all, view);
   const needs = count(problems, 'problem needs', 'problems need');
