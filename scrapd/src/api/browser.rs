@@ -66,7 +66,7 @@ async fn compress(response: Response) -> ApiResult {
     let plain = axum::body::to_bytes(body, usize::MAX).await;
     let plain = plain
         .map_err(|_| ApiError::unknown_outcome("the response of another node is incomplete"))?;
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::new(4));
     let packed = encoder.write_all(&plain).and_then(|()| encoder.finish());
     let packed = packed.map_err(|error| ApiError::internal(error.to_string()))?;
     parts.headers.remove(header::CONTENT_LENGTH);
