@@ -3,10 +3,10 @@
 //! After an error the reader removes the faulty value from the tree and reads everything again, until it finds no new
 //! error. So one call reports all misspelt keys and wrong types of a text, not only the first.
 
-use serde::de::value::BorrowedStrDeserializer;
+use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{
-    self, Deserialize, DeserializeOwned, DeserializeSeed, EnumAccess, IntoDeserializer, MapAccess,
-    SeqAccess, Unexpected, VariantAccess, Visitor,
+    self, DeserializeOwned, DeserializeSeed, IntoDeserializer, MapAccess, SeqAccess, Unexpected,
+    Visitor,
 };
 
 use super::key_names::{KeyName, stored_key};
@@ -98,9 +98,7 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
             SourceValue::Number(text) => number(text, visitor),
             SourceValue::Text(text) => visitor.visit_borrowed_str(text),
             SourceValue::List(items) => visitor.visit_seq(Items { items, next: 0 }),
-            SourceValue::Map(entries) => {
-                visitor.visit_map(MapReader { owner: "", entries, value: None })
-            }
+            SourceValue::Map(entries) => visitor.visit_map(MapReader::new("", remaining(entries))),
         };
         result.map_err(|mismatch| self.with_position(mismatch.with_spelling(&self.value)))
     }
@@ -142,7 +140,7 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
             SourceValue::Map(entries) => {
                 let result = match both_names(name, entries) {
                     Some(mismatch) => Err(mismatch),
-                    None => visitor.visit_map(MapReader { owner: name, entries, value: None }),
+                    None => visitor.visit_map(MapReader::new(name, remaining(entries))),
                 };
                 result.map_err(|mismatch| self.with_position(mismatch))
             }
@@ -163,7 +161,9 @@ impl<'de> de::Deserializer<'de> for &'de SourceTree {
         let result = match &self.value {
             SourceValue::Text(word) => visitor.visit_enum(word.as_str().into_deserializer()),
             SourceValue::Map(entries) => match entries.as_slice() {
-                [entry] => visitor.visit_enum(EnumReader { entry }),
+                [entry] => {
+                    visitor.visit_enum(MapAccessDeserializer::new(MapReader::new("", vec![entry])))
+                }
                 _ => Err(message("exactly one key is expected here")),
             },
             SourceValue::Null
@@ -258,12 +258,14 @@ impl<'de> SeqAccess<'de> for Items<'de> {
     }
 }
 
+/// Returns the entries without those whose error was already reported.
+fn remaining(entries: &[SourceEntry]) -> Vec<&SourceEntry> {
+    entries.iter().filter(|entry| !matches!(entry.value.value, SourceValue::Dropped)).collect()
+}
+
 /// Returns the error for a key that occurs with both of its names.
 fn both_names(owner: &str, entries: &[SourceEntry]) -> Option<TypeMismatch> {
-    let find = |key: &str| {
-        let is_left = |entry: &&SourceEntry| !matches!(entry.value.value, SourceValue::Dropped);
-        entries.iter().filter(is_left).find(|entry| entry.key == key)
-    };
+    let find = |key: &str| remaining(entries).into_iter().find(|entry| entry.key == key);
     KeyName::of(owner).find_map(|name| {
         find(name.manifest)?;
         Some(add_key(find(name.stored)?, TypeMismatch::at(MismatchKind::BothNames(name))))
@@ -274,8 +276,14 @@ fn both_names(owner: &str, entries: &[SourceEntry]) -> Option<TypeMismatch> {
 struct MapReader<'t> {
     /// Name of the type that is read, if it has fixed keys.
     owner: &'static str,
-    entries: &'t [SourceEntry],
+    entries: std::vec::IntoIter<&'t SourceEntry>,
     value: Option<&'t SourceEntry>,
+}
+
+impl<'t> MapReader<'t> {
+    fn new(owner: &'static str, entries: Vec<&'t SourceEntry>) -> Self {
+        Self { owner, entries: entries.into_iter(), value: None }
+    }
 }
 
 impl<'de> MapAccess<'de> for MapReader<'de> {
@@ -285,18 +293,12 @@ impl<'de> MapAccess<'de> for MapReader<'de> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, TypeMismatch> {
-        while let Some((entry, rest)) = self.entries.split_first() {
-            self.entries = rest;
-            if matches!(entry.value.value, SourceValue::Dropped) {
-                continue;
-            }
-            self.value = Some(entry);
-            let key = stored_key(self.owner, &entry.key);
-            let key = BorrowedStrDeserializer::<TypeMismatch>::new(key);
-            let result = seed.deserialize(key).map(Some);
-            return result.map_err(|mismatch| add_key(entry, mismatch.in_type(self.owner)));
-        }
-        Ok(None)
+        let Some(entry) = self.entries.next() else { return Ok(None) };
+        self.value = Some(entry);
+        let key = stored_key(self.owner, &entry.key);
+        let key = BorrowedStrDeserializer::<TypeMismatch>::new(key);
+        let result = seed.deserialize(key).map(Some);
+        result.map_err(|mismatch| add_key(entry, mismatch.in_type(self.owner)))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(
@@ -315,57 +317,4 @@ impl<'de> MapAccess<'de> for MapReader<'de> {
 
 fn add_key(entry: &SourceEntry, mismatch: TypeMismatch) -> TypeMismatch {
     mismatch.with_position(entry.position).in_value(PathSegment::Key(entry.key.clone()))
-}
-
-/// An enum variant with content: a map with one key.
-struct EnumReader<'t> {
-    entry: &'t SourceEntry,
-}
-
-impl<'de> EnumAccess<'de> for EnumReader<'de> {
-    type Error = TypeMismatch;
-    type Variant = Self;
-
-    fn variant_seed<S: DeserializeSeed<'de>>(
-        self,
-        seed: S,
-    ) -> Result<(S::Value, Self), TypeMismatch> {
-        let key = BorrowedStrDeserializer::<TypeMismatch>::new(&self.entry.key);
-        let word = seed.deserialize(key).map_err(|mismatch| add_key(self.entry, mismatch))?;
-        Ok((word, self))
-    }
-}
-
-impl<'de> VariantAccess<'de> for EnumReader<'de> {
-    type Error = TypeMismatch;
-
-    fn unit_variant(self) -> Result<(), TypeMismatch> {
-        let unit = Deserialize::deserialize(&self.entry.value);
-        unit.map_err(|mismatch| add_key(self.entry, mismatch))
-    }
-
-    fn newtype_variant_seed<S: DeserializeSeed<'de>>(
-        self,
-        seed: S,
-    ) -> Result<S::Value, TypeMismatch> {
-        seed.deserialize(&self.entry.value).map_err(|mismatch| add_key(self.entry, mismatch))
-    }
-
-    fn tuple_variant<V: Visitor<'de>>(
-        self,
-        _len: usize,
-        visitor: V,
-    ) -> Result<V::Value, TypeMismatch> {
-        de::Deserializer::deserialize_any(&self.entry.value, visitor)
-            .map_err(|mismatch| add_key(self.entry, mismatch))
-    }
-
-    fn struct_variant<V: Visitor<'de>>(
-        self,
-        _fields: &'static [&'static str],
-        visitor: V,
-    ) -> Result<V::Value, TypeMismatch> {
-        de::Deserializer::deserialize_any(&self.entry.value, visitor)
-            .map_err(|mismatch| add_key(self.entry, mismatch))
-    }
 }
