@@ -76,8 +76,7 @@ pub(crate) fn elements(text: &str) -> DocumentStream {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", summary(errors))]
 pub struct InvalidBody {
-    /// `bad-json` if the text is not JSON, `unknown-field` if all errors are unknown keys, `bad-manifest` if only
-    /// [`Validate`] has found errors, otherwise `bad-request`.
+    /// `bad-json` if the text is not JSON, `unknown-field` if all errors are unknown keys, otherwise `bad-request`.
     pub code: Code,
     /// The errors, in the order of the text.
     pub errors: Vec<FieldError>,
@@ -96,46 +95,16 @@ fn summary(errors: &[FieldError]) -> String {
 /// # Errors
 /// Returns all errors that can be found at once.
 pub fn strict_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidBody> {
-    from_json(bytes).map(|(value, _)| value)
-}
-
-/// Parses a JSON body like [`strict_json`], and then validates the value with [`Validate`]. These errors have lines,
-/// too.
-///
-/// # Errors
-/// As in [`strict_json`]. Errors that [`Validate`] finds have the code `bad-manifest`.
-pub fn strict_json_valid<T: DeserializeOwned + Validate>(bytes: &[u8]) -> Result<T, InvalidBody> {
-    let (value, tree) = from_json::<T>(bytes)?;
-    let mut errors = value.validate();
-    errors.truncate(FAULTS_MAX);
-    if errors.is_empty() {
-        return Ok(value);
-    }
-    for error in &mut errors {
-        tree.locate(error);
-    }
-    sort_by_position(&mut errors);
-    Err(InvalidBody { code: Code::BadManifest, errors })
-}
-
-/// Parses a JSON text. Also returns its tree, which contains the position of each value.
-fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, SourceTree), InvalidBody> {
     let syntax_error = |fault| InvalidBody { code: Code::BadJson, errors: vec![fault] };
     let json::ParsedBody { tree, duplicates } = json::parse(bytes).map_err(syntax_error)?;
     let Decoded { value, faults, unknown_only } = read::<T>(&tree, &[]);
+    let only_unknown_keys = duplicates.is_empty() && unknown_only;
+    let code = if only_unknown_keys { Code::UnknownField } else { Code::BadRequest };
+    let mut errors = [duplicates, faults].concat();
+    sort_by_position(&mut errors);
     match value {
-        Some(value) if duplicates.is_empty() && faults.is_empty() => Ok((value, tree)),
-        Some(_) | None => Err(InvalidBody::new(duplicates, faults, unknown_only)),
-    }
-}
-
-impl InvalidBody {
-    fn new(duplicates: Vec<FieldError>, faults: Vec<FieldError>, unknown_only: bool) -> Self {
-        let only_unknown_keys = duplicates.is_empty() && unknown_only;
-        let code = if only_unknown_keys { Code::UnknownField } else { Code::BadRequest };
-        let mut errors = [duplicates, faults].concat();
-        sort_by_position(&mut errors);
-        Self { code, errors }
+        Some(value) if errors.is_empty() => Ok(value),
+        Some(_) | None => Err(InvalidBody { code, errors }),
     }
 }
 

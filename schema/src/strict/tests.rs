@@ -135,15 +135,16 @@ fn depth_is_limited() {
 
 #[test]
 fn validation_errors_have_line_numbers() {
-    let body =
-        b"{\"stop\": {\"timeout\": \"11m\"},\n \"command\": [],\n  \"health\": {\"tcp\": {\"port\": 0}}}";
-    let bad = strict_json_valid::<GrainSpec>(body).unwrap_err();
-    assert_eq!(bad.code, Code::BadManifest);
+    let text = r#"{"apiVersion": "scrap/v1", "kind": "Grain", "metadata": {"name": "web"}, "spec":
+{"stop": {"timeout": "11m"},
+ "command": [],
+  "health": {"tcp": {"port": 0}}}}"#;
+    let bad = crate::manifest::parse("-", text).unwrap_err();
     expect![[r#"
-        1:22 /stop/timeout 11m is too long for a stop (use at most 10m)
-        2:2 /command a grain of the template `process` needs a command (name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`)
-        3:30 /health/tcp/port port 0 does not exist (use 1 to 65535)
-    "#]].assert_eq(&print(&bad.errors));
+        2:22 /spec/stop/timeout 11m is too long for a stop (use at most 10m)
+        3:2 /spec/command a grain of the template `process` needs a command (name the program: `command: [/usr/bin/caddy, run]`, or `scrapctl launch process NAME -- /usr/bin/caddy run`)
+        4:30 /spec/health/tcp/port port 0 does not exist (use 1 to 65535)
+    "#]].assert_eq(&print(&bad.field_errors()));
 }
 
 #[test]
