@@ -37,8 +37,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<ParsedBody, FieldError> {
         let what = message.split(" at line ").next().unwrap_or_default();
         let what = if error.is_eof() { "it ends too early" } else { what };
         let number = |number: usize| u32::try_from(number).unwrap_or(u32::MAX).max(1);
-        let fault = FieldError::new("", format!("this is not JSON: {what}"));
-        TextPosition { line: number(error.line()), column: number(error.column()) }.attach(fault)
+        let position = TextPosition { line: number(error.line()), column: number(error.column()) };
+        position.fault(format!("this is not JSON: {what}"))
     })?;
     let mut scanner = Scanner::new(text);
     let tree = scanner.value(DEPTH_MAX)?;

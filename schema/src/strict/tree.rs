@@ -16,6 +16,11 @@ impl TextPosition {
     pub(crate) fn attach(self, fault: FieldError) -> FieldError {
         FieldError { line: Some(self.line), column: Some(self.column), ..fault }
     }
+
+    /// Creates an error at this position. Its pointer is empty.
+    pub(super) fn fault(self, detail: impl Into<String>) -> FieldError {
+        self.attach(FieldError::new("", detail))
+    }
 }
 
 /// A value, and the position where it begins.

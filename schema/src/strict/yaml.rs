@@ -45,7 +45,7 @@ pub(crate) fn stream(text: &str) -> DocumentStream {
         text,
         parser: Parser::new_from_str(text),
         anchors: BTreeMap::new(),
-        values_left: VALUES_MAX,
+        values: 0,
         document: 0,
         path: Vec::new(),
         result: DocumentStream::default(),
@@ -53,17 +53,18 @@ pub(crate) fn stream(text: &str) -> DocumentStream {
     if text.len() > BYTES_MAX {
         let position = TextPosition { line: 1, column: 1 };
         let detail = format!("the text has {} bytes, the limit is {BYTES_MAX}", text.len());
-        reader.record_error(position, detail, Some("split it into several files".to_owned()));
+        reader.record_error(position.fault(detail).with_hint("split it into several files"));
         return reader.result;
     }
     loop {
         match reader.next_document() {
             Ok(true) => {}
             Ok(false) => break,
-            Err(stop) => {
-                let ParseError { position, detail, hint, last } = stop;
-                reader.record_error(position, detail, hint);
-                if last || !reader.parser.proceed_next_document().unwrap_or(false) {
+            Err(fault) => {
+                reader.record_error(fault);
+                if reader.values > VALUES_MAX
+                    || !reader.parser.proceed_next_document().unwrap_or(false)
+                {
                     break;
                 }
             }
@@ -72,27 +73,13 @@ pub(crate) fn stream(text: &str) -> DocumentStream {
     reader.result
 }
 
-/// Why the rest of a document cannot be parsed.
-struct ParseError {
-    position: TextPosition,
-    detail: String,
-    hint: Option<String>,
-    /// Whether the following documents are not parsed either.
-    last: bool,
-}
-
-impl ParseError {
-    fn at(position: TextPosition, detail: impl Into<String>, hint: Option<&str>) -> Self {
-        Self { position, detail: detail.into(), hint: hint.map(str::to_owned), last: false }
-    }
-}
-
 struct YamlReader<'t> {
     text: &'t str,
     parser: Parser<'t, StrInput<'t>>,
     /// The values that aliases can repeat, each with its number of values.
     anchors: BTreeMap<usize, (SourceTree, usize)>,
-    values_left: usize,
+    /// Number of values so far. Above the limit, no further document is parsed.
+    values: usize,
     document: u32,
     /// Path from the root of the document to the value that is being parsed.
     path: Vec<PathSegment>,
@@ -110,7 +97,7 @@ fn position_of(span: &Span) -> TextPosition {
 
 impl<'t> YamlReader<'t> {
     /// Returns the next event that is not a comment, or `None` at the end of the text.
-    fn event(&mut self) -> Result<Option<(Event<'t>, Span)>, ParseError> {
+    fn event(&mut self) -> Result<Option<(Event<'t>, Span)>, FieldError> {
         loop {
             match self.parser.next_event() {
                 None => return Ok(None),
@@ -122,7 +109,7 @@ impl<'t> YamlReader<'t> {
     }
 
     /// Parses one document. Returns false at the end of the text.
-    fn next_document(&mut self) -> Result<bool, ParseError> {
+    fn next_document(&mut self) -> Result<bool, FieldError> {
         loop {
             let Some((event, _)) = self.event()? else { return Ok(false) };
             match event {
@@ -142,12 +129,12 @@ impl<'t> YamlReader<'t> {
         Ok(true)
     }
 
-    fn record_error(&mut self, position: TextPosition, detail: String, hint: Option<String>) {
+    /// Records an error at the value that is being parsed.
+    fn record_error(&mut self, fault: FieldError) {
         if self.result.flaws.len() >= FAULTS_MAX {
             return;
         }
-        let (line, column) = (Some(position.line), Some(position.column));
-        let fault = FieldError { pointer: pointer(&self.path), line, column, detail, hint };
+        let fault = FieldError { pointer: pointer(&self.path), ..fault };
         self.result.flaws.push(SyntaxError { document: self.document.max(1), fault });
     }
 
@@ -157,11 +144,10 @@ impl<'t> YamlReader<'t> {
         event: Event<'t>,
         span: &Span,
         depth: u32,
-    ) -> Result<(SourceTree, usize), ParseError> {
+    ) -> Result<(SourceTree, usize), FieldError> {
         let position = position_of(span);
         let Some(depth) = depth.checked_sub(1) else {
-            let detail = format!("more than {DEPTH_MAX} levels are nested here");
-            return Err(ParseError::at(position, detail, None));
+            return Err(position.fault(format!("more than {DEPTH_MAX} levels are nested here")));
         };
         let (value, anchor, count) = match event {
             Event::Scalar(text, style, anchor, tag) => {
@@ -178,13 +164,13 @@ impl<'t> YamlReader<'t> {
                 (SourceValue::Map(entries), anchor, count)
             }
             Event::Alias(id) => return self.expand_alias(id, position),
-            _ => return Err(ParseError::at(position, "a value is expected here", None)),
+            _ => return Err(position.fault("a value is expected here")),
         };
-        self.count_values(1, position)?;
+        count_values(&mut self.values, 1, position)?;
         let tree = SourceTree { position, value };
         if anchor != 0 {
             // The aliases need a second copy of the value.
-            self.count_values(count, position)?;
+            count_values(&mut self.values, count, position)?;
             self.anchors.insert(anchor, (tree.clone(), count));
         }
         Ok((tree, count))
@@ -194,33 +180,17 @@ impl<'t> YamlReader<'t> {
         &mut self,
         id: usize,
         position: TextPosition,
-    ) -> Result<(SourceTree, usize), ParseError> {
-        let Some((_, count)) = self.anchors.get(&id) else {
-            let detail = "this alias is part of the value that it repeats";
-            return Err(ParseError::at(position, detail, None));
+    ) -> Result<(SourceTree, usize), FieldError> {
+        let Some((tree, count)) = self.anchors.get(&id) else {
+            return Err(position.fault("this alias is part of the value that it repeats"));
         };
-        let count = *count;
-        self.count_values(count, position)?;
         // Each alias copies the whole text, so a long text counts as several values.
-        let long = self.anchors.get(&id).map_or(0, |(tree, _)| tree.text_bytes() / TEXT_OF_VALUE);
-        self.count_values(long, position)?;
-        let value = self.anchors.get(&id).map_or(SourceValue::Null, |(tree, _)| tree.value.clone());
-        Ok((SourceTree { position, value }, count + long))
+        let count = *count + tree.text_bytes() / TEXT_OF_VALUE;
+        count_values(&mut self.values, count, position)?;
+        Ok((SourceTree { position, value: tree.value.clone() }, count))
     }
 
-    /// Subtracts values from the limit before they are created.
-    fn count_values(&mut self, count: usize, position: TextPosition) -> Result<(), ParseError> {
-        let Some(left) = self.values_left.checked_sub(count) else {
-            let detail =
-                format!("with its aliases expanded, the text has more than {VALUES_MAX} values");
-            let hint = Some("replace aliases by their values, or split the file".to_owned());
-            return Err(ParseError { position, detail, hint, last: true });
-        };
-        self.values_left = left;
-        Ok(())
-    }
-
-    fn items(&mut self, depth: u32) -> Result<(Vec<SourceTree>, usize), ParseError> {
+    fn items(&mut self, depth: u32) -> Result<(Vec<SourceTree>, usize), FieldError> {
         let (mut items, mut count) = (Vec::new(), 1);
         while let Some((event, span)) = self.event()? {
             if event == Event::SequenceEnd {
@@ -235,7 +205,7 @@ impl<'t> YamlReader<'t> {
         Ok((items, count))
     }
 
-    fn entries(&mut self, depth: u32) -> Result<(Vec<SourceEntry>, usize), ParseError> {
+    fn entries(&mut self, depth: u32) -> Result<(Vec<SourceEntry>, usize), FieldError> {
         let (mut entries, mut count) = (Vec::new(), 1);
         let mut seen = BTreeMap::new();
         while let Some((event, span)) = self.event()? {
@@ -243,12 +213,12 @@ impl<'t> YamlReader<'t> {
             let key = match event {
                 Event::MappingEnd => break,
                 Event::Scalar(text, ..) => text.into_owned(),
-                _ => return Err(ParseError::at(at, "a key must be a plain text", None)),
+                _ => return Err(at.fault("a key must be a plain text")),
             };
             self.path.push(PathSegment::Key(key.clone()));
             if key == "<<" {
-                let hint = Some("write the keys here instead");
-                return Err(ParseError::at(at, "merge keys (`<<`) are not supported", hint));
+                let fault = at.fault("merge keys (`<<`) are not supported");
+                return Err(fault.with_hint("write the keys here instead"));
             }
             let Some((event, span)) = self.event()? else { break };
             let (value, inside) = self.value(event, &span, depth)?;
@@ -256,7 +226,7 @@ impl<'t> YamlReader<'t> {
             if let Some(first) = seen.get(&key) {
                 let detail =
                     format!("the key `{}` occurs twice, first in line {first}", truncate(&key));
-                self.record_error(at, detail, Some("keep one of the two".to_owned()));
+                self.record_error(at.fault(detail).with_hint("keep one of the two"));
             } else {
                 seen.insert(key.clone(), at.line);
                 entries.push(SourceEntry { key, position: at, value });
@@ -267,10 +237,20 @@ impl<'t> YamlReader<'t> {
     }
 }
 
-fn check_tag(tag: Option<&Tag>, position: TextPosition) -> Result<(), ParseError> {
+/// Adds values to the total before they are created.
+fn count_values(total: &mut usize, count: usize, position: TextPosition) -> Result<(), FieldError> {
+    *total = total.saturating_add(count);
+    if *total <= VALUES_MAX {
+        return Ok(());
+    }
+    let detail = format!("with its aliases expanded, the text has more than {VALUES_MAX} values");
+    Err(position.fault(detail).with_hint("replace aliases by their values, or split the file"))
+}
+
+fn check_tag(tag: Option<&Tag>, position: TextPosition) -> Result<(), FieldError> {
     let Some(tag) = tag else { return Ok(()) };
     let detail = format!("the tag `{}` is not supported", tag.original());
-    Err(ParseError::at(position, detail, Some("remove the tag")))
+    Err(position.fault(detail).with_hint("remove the tag"))
 }
 
 fn scalar(
@@ -278,7 +258,7 @@ fn scalar(
     style: ScalarStyle,
     tag: Option<&Tag>,
     position: TextPosition,
-) -> Result<SourceValue, ParseError> {
+) -> Result<SourceValue, FieldError> {
     if tag.is_some_and(|tag| tag.is_yaml_core_schema_tag("str")) {
         return Ok(SourceValue::Text(text.to_owned()));
     }
@@ -328,39 +308,39 @@ fn no_break_space(text: &str, line: usize) -> Option<TextPosition> {
 }
 
 /// Describes common errors of the YAML parser in plain words. Rare ones keep the text of the parser.
-fn syntax(error: &ScanError, text: &str) -> ParseError {
+fn syntax(error: &ScanError, text: &str) -> FieldError {
     let marker = error.marker();
     let at = text_position(marker.line(), marker.col());
     if let Some(at) = no_break_space(text, marker.line()) {
         let detail = "this is a no-break space (U+00A0), which YAML does not count as a space";
-        return ParseError::at(at, detail, Some("replace it with an ordinary space"));
+        return at.fault(detail).with_hint("replace it with an ordinary space");
     }
     let line = text.lines().nth(marker.line().saturating_sub(1)).unwrap_or_default();
     let has_earlier_colon = line.chars().take(marker.col()).any(|character| character == ':');
     match error.kind() {
         ErrorKind::TabInBlockIndentation | ErrorKind::TabNotAllowed => {
-            ParseError::at(at, "tabs are not allowed here", Some("indent with spaces"))
+            at.fault("tabs are not allowed here").with_hint("indent with spaces")
         }
         ErrorKind::UnknownAnchor => {
-            ParseError::at(at, "this alias repeats an anchor that is not defined above it", None)
+            at.fault("this alias repeats an anchor that is not defined above it")
         }
         ErrorKind::ExpectedBlockMappingKey | ErrorKind::InvalidIndentation => {
-            let hint = Some("align the keys of a block in one column");
-            ParseError::at(at, "this line is indented unlike the lines above it", hint)
+            let hint = "align the keys of a block in one column";
+            at.fault("this line is indented unlike the lines above it").with_hint(hint)
         }
         ErrorKind::InvalidColonPlacement => {
-            let hint = Some("look for an unclosed bracket or quote above");
-            ParseError::at(at, "a key is not allowed here", hint)
+            let hint = "look for an unclosed bracket or quote above";
+            at.fault("a key is not allowed here").with_hint(hint)
         }
         // The parser has read the key of this line as the rest of the value in the line above.
         ErrorKind::MappingValueNotAllowed if !has_earlier_colon => {
-            let hint = Some("align the keys of a block in one column; also check the line above");
-            ParseError::at(at, "this line is indented more than the key above it", hint)
+            let hint = "align the keys of a block in one column; also check the line above";
+            at.fault("this line is indented more than the key above it").with_hint(hint)
         }
         ErrorKind::MappingValueNotAllowed => {
-            let hint = Some("put a text that contains a colon in quotes");
-            ParseError::at(at, "unexpected second colon", hint)
+            let hint = "put a text that contains a colon in quotes";
+            at.fault("unexpected second colon").with_hint(hint)
         }
-        kind => ParseError::at(at, format!("this is not YAML: {kind}"), None),
+        kind => at.fault(format!("this is not YAML: {kind}")),
     }
 }
