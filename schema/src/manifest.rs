@@ -23,8 +23,7 @@ use crate::spec::{
 };
 use crate::strict::{
     Decoded, DocumentStream, FAULTS_MAX, Faults, KeyName, PathSegment, SourceTree, SourceValue,
-    SyntaxError, Validate, documents, elements, list, manifest_pointer, nearest, pointer, read,
-    truncate,
+    Validate, documents, elements, list, manifest_pointer, nearest, pointer, read, truncate,
 };
 
 mod error;
@@ -32,7 +31,7 @@ mod returned;
 pub mod schema;
 mod write;
 
-pub use error::{ManifestError, ManifestErrors};
+pub use error::ManifestErrors;
 pub use returned::parse_returned;
 pub use write::ManifestForm;
 
@@ -181,7 +180,7 @@ impl Validate for Metadata {
 /// # Errors
 /// Returns all errors in the text. If there are any, no manifest is returned.
 pub fn parse(source_name: &str, text: &str) -> Result<Vec<Manifest>, ManifestErrors> {
-    parse_all(source_name, documents(text))
+    parse_all(source_name, documents(text), false)
 }
 
 /// Parses a JSON array whose elements are manifests. The pointers of errors begin with the index of the element.
@@ -189,38 +188,35 @@ pub fn parse(source_name: &str, text: &str) -> Result<Vec<Manifest>, ManifestErr
 /// # Errors
 /// As in [`parse`].
 pub fn parse_array(source_name: &str, text: &str) -> Result<Vec<Manifest>, ManifestErrors> {
-    let elements = elements(text);
-    let in_elements = !(elements.documents.is_empty() && elements.flaws.is_empty());
-    parse_all(source_name, elements).map_err(|mut errors| {
-        for error in errors.errors.iter_mut().filter(|_| in_elements) {
-            let element = error.document.saturating_sub(1);
-            error.pointer = format!("/{element}{}", error.pointer);
-        }
-        errors
-    })
+    parse_all(source_name, elements(text), true)
 }
 
-fn parse_all(source_name: &str, stream: DocumentStream) -> Result<Vec<Manifest>, ManifestErrors> {
-    let DocumentStream { documents, flaws } = stream;
-    let mut errors = ManifestErrors::new(source_name);
-    if documents.is_empty() && flaws.is_empty() {
-        let fault = FieldError::new("", "the text contains no manifest");
-        errors
-            .add(1, fault.with_hint(format!("a manifest begins with `apiVersion: {API_VERSION}`")));
-    }
-    for SyntaxError { document, fault } in flaws {
-        errors.add(document, fault);
+/// Parses documents. With `is_array`, they are the elements of an array.
+fn parse_all(
+    source_name: &str,
+    DocumentStream { documents, flaws }: DocumentStream,
+    is_array: bool,
+) -> Result<Vec<Manifest>, ManifestErrors> {
+    let in_document = |number: u32, mut fault: FieldError| {
+        if is_array {
+            fault.pointer = format!("/{}{}", number.saturating_sub(1), fault.pointer);
+        }
+        fault
+    };
+    let mut errors = Vec::from_iter(flaws.into_iter().map(|it| in_document(it.document, it.fault)));
+    if documents.is_empty() && errors.is_empty() {
+        let hint = format!("a manifest begins with `apiVersion: {API_VERSION}`");
+        let fault = FieldError::new("", "the text contains no manifest").with_hint(hint);
+        errors.push(FieldError { line: Some(1), column: Some(1), ..fault });
     }
     let mut manifests = Vec::new();
     let mut names = BTreeMap::new();
     for (number, tree) in documents {
-        if errors.errors.len() >= FAULTS_MAX {
+        if errors.len() >= FAULTS_MAX {
             break;
         }
         let (manifest, faults) = document(&tree);
-        for fault in faults {
-            errors.add(number, fault);
-        }
+        errors.extend(faults.into_iter().map(|fault| in_document(number, fault)));
         let Some(manifest) = manifest else { continue };
         match names.entry((manifest.kind.name().to_owned(), manifest.metadata.name.clone())) {
             btree_map::Entry::Vacant(entry) => _ = entry.insert(manifest.line),
@@ -230,12 +226,12 @@ fn parse_all(source_name: &str, stream: DocumentStream) -> Result<Vec<Manifest>,
                     format!("{kind} `{name}` is defined twice, first in line {}", first.get());
                 let mut fault = FieldError::new("/metadata/name", detail);
                 tree.locate(&mut fault);
-                errors.add(number, fault);
+                errors.push(in_document(number, fault));
             }
         }
         manifests.push(manifest);
     }
-    errors.or(manifests)
+    if errors.is_empty() { Ok(manifests) } else { Err(ManifestErrors::new(source_name, errors)) }
 }
 
 /// Parses one document. Returns the manifest, if metadata and spec are readable, and all errors.

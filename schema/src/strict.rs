@@ -22,6 +22,7 @@ mod yaml;
 
 use serde::de::DeserializeOwned;
 
+use self::yaml::SyntaxError;
 use crate::problem::{Code, FieldError};
 
 pub(crate) use decode::{Decoded, read};
@@ -33,7 +34,7 @@ pub use toml_text::TomlText;
 pub(crate) use tree::{PathSegment, SourceTree, SourceValue, pointer};
 pub(crate) use type_errors::truncate;
 pub use validate::{Faults, Validate};
-pub(crate) use yaml::{DocumentStream, SyntaxError};
+pub(crate) use yaml::DocumentStream;
 
 /// Maximum number of errors that one call reports. A longer list helps no user, and a small text must not cause a large
 /// response.

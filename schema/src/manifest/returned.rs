@@ -19,7 +19,7 @@ pub fn parse_returned(
     for (_, tree) in &mut stream.documents {
         modify_index = remove_server_keys(tree);
     }
-    Ok((parse_all(source_name, stream)?, modify_index))
+    Ok((parse_all(source_name, stream, false)?, modify_index))
 }
 
 /// Removes the keys that only SCRAP sets. Returns the modify index, or `None` for a manifest that a user has written.

@@ -305,7 +305,7 @@ fn errors_in_an_array_contain_the_index_of_the_manifest() {
     ] {
         let text = format!("[{},\n {second}]", json("one"));
         let errors = parse_array("-", &text).unwrap_err().errors;
-        assert_eq!((errors[0].pointer.as_str(), errors[0].line), (pointer, 2));
+        assert_eq!((errors[0].pointer.as_str(), errors[0].line), (pointer, Some(2)));
     }
     assert!(parse_array("-", " [ ] ").is_err());
 }
