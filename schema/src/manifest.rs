@@ -129,28 +129,14 @@ impl Serialize for Manifest {
     }
 }
 
-/// Error for a manifest that cannot be written as YAML.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot write {kind} `{name}` as YAML")]
-pub struct Unwritable {
-    kind: String,
-    name: Name,
-    #[source]
-    source: serde_saphyr::SerializeError,
-}
-
 impl Manifest {
     /// Returns the manifest as one YAML document that contains all defaults. [`parse`] reads it back as the same
     /// manifest.
     ///
     /// # Errors
     /// No case is known, but the YAML library can return errors.
-    pub fn to_yaml(&self) -> Result<String, Unwritable> {
-        serde_saphyr::to_string(&ManifestForm(self)).map_err(|source| Unwritable {
-            kind: self.kind.name().to_owned(),
-            name: self.metadata.name.clone(),
-            source,
-        })
+    pub fn to_yaml(&self) -> Result<String, serde_saphyr::SerializeError> {
+        serde_saphyr::to_string(&ManifestForm(self))
     }
 }
 
