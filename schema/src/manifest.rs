@@ -225,10 +225,14 @@ fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
     let mut faults = header(tree);
     let metadata = parse_part::<Metadata>(tree, "metadata", |_| (), &mut faults);
     let specs = for_each_kind!(|K| parse_spec::<K>(tree, &mut faults));
-    let kind = specs.into_iter().flatten().next().map(|kind| match kind {
-        ManifestKind::Grain(spec) => ManifestKind::Grain(with_stop_timeout(tree, spec)),
-        other => other,
-    });
+    let mut kind = specs.into_iter().flatten().next();
+    // The default of the stop timeout depends on the template. Stored specs always contain a timeout, so this default
+    // can change without an effect on existing grains.
+    if let Some(ManifestKind::Grain(spec)) = &mut kind
+        && !tree.has("/spec/stop/timeout")
+    {
+        spec.stop.timeout = Stop::default_for(spec).timeout;
+    }
     faults.truncate(FAULTS_MAX);
     for fault in faults.iter_mut().filter(|fault| fault.line.is_none()) {
         tree.locate(fault);
@@ -247,18 +251,6 @@ fn parse_spec<K: Kind>(tree: &SourceTree, faults: &mut Vec<FieldError>) -> Optio
         false => parse_part(tree, "spec", K::complete, faults),
     };
     spec.map(K::wrap)
-}
-
-/// Adds the default of the stop timeout if the manifest contains none. It depends on the template. Stored specs always
-/// contain a timeout, so this default can change without an effect on existing grains.
-fn with_stop_timeout(tree: &SourceTree, spec: GrainSpec) -> GrainSpec {
-    match tree.has("/spec/stop/timeout") {
-        true => spec,
-        false => {
-            let stop = Stop { order: spec.stop.order, ..Stop::default_for(&spec) };
-            GrainSpec { stop, ..spec }
-        }
-    }
 }
 
 /// Returns the errors in the top-level keys.
