@@ -90,13 +90,5 @@ pub struct Values {
     pub exit: Option<String>,
 }
 
-impl Values {
-    /// Returns whether no value is set.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 #[cfg(test)]
 mod tests;

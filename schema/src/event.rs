@@ -91,7 +91,7 @@ pub struct Event {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
     /// Further facts.
-    #[serde(skip_serializing_if = "Values::is_empty", default)]
+    #[serde(skip_serializing_if = "crate::is_default", default)]
     pub values: Values,
     /// The suggested action. It is not stored: the API adds it.
     #[serde(skip_serializing_if = "Option::is_none")]

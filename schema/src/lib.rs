@@ -35,3 +35,8 @@ pub mod timing;
 pub mod tunnel;
 pub mod unit;
 pub mod version;
+
+/// Returns whether the serialized form can omit a value.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -332,7 +332,7 @@ pub struct GrainReport {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub killed: bool,
     /// What the node knows about the downtime of a migration from or to it.
-    #[serde(default, skip_serializing_if = "MigrationFacts::is_empty")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub migration: MigrationFacts,
     /// While a backup is being restored: how much of it has arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fence::FenceSpec;
 use crate::id::Name;
+use crate::is_default;
 use crate::node::StreamRates;
 use crate::unit::{Bytes, MilliCpu, Span};
 
@@ -142,7 +143,7 @@ document::spec_and_document! {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<GrainBackup>,
     /// Requirements and preferences for the node of the grain.
-    #[serde(rename = "place", default, skip_serializing_if = "Placement::is_empty")]
+    #[serde(rename = "place", default, skip_serializing_if = "is_default")]
     pub placement: Placement,
     /// How the grain is stopped.
     #[serde(default)]
@@ -158,10 +159,6 @@ document::spec_and_document! {
     /// Only for a volume, which the API also shows as a grain of the template `VOLUME`: its dataset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt: Option<Adoption>,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 fn default_policy() -> Name {
@@ -328,14 +325,6 @@ pub struct Placement {
     #[schema(value_type = Vec<BTreeMap<String, String>>)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub apart_from: Vec<Labels>,
-}
-
-impl Placement {
-    /// Returns whether nothing is required or preferred.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 /// How a grain is stopped.

@@ -20,7 +20,7 @@ pub struct Finding {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
     /// Further facts.
-    #[serde(skip_serializing_if = "Values::is_empty", default)]
+    #[serde(skip_serializing_if = "crate::is_default", default)]
     pub values: Values,
     /// The sentence in `reasons` or `notices`.
     pub message: String,

@@ -28,11 +28,3 @@ pub struct MigrationFacts {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub start_failed: bool,
 }
-
-impl MigrationFacts {
-    /// Returns whether nothing is known, so that a report can omit this.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}

@@ -18,7 +18,7 @@ pub struct NodeOffer {
     /// Why its containers cannot write to volumes, as a predicate. `None`: they can.
     pub lacks_idmap: Option<String>,
     /// The network at its uplink. Nodes before version 0.1.7 do not report it.
-    #[serde(skip_serializing_if = "Lan::is_unknown")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub lan: Lan,
     /// Why it cannot create tunnels, as a predicate.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,10 +44,6 @@ pub struct Lan {
 }
 
 impl Lan {
-    fn is_unknown(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Returns the subnets that both have.
     pub fn shared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Cidr> {
         self.subnets.intersection(&other.subnets)
@@ -56,7 +52,7 @@ impl Lan {
     /// Fills in what is missing while the cable is out, or while the router does not respond.
     #[must_use]
     pub fn or(self, before: &Self) -> Self {
-        if self.is_unknown() {
+        if self == Self::default() {
             return before.clone();
         }
         let is_same = self.shared_with(before).next().is_some();

@@ -14,8 +14,9 @@ use super::{
     Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup, GrainDevice,
     GrainDocument, GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec,
     NodeSpec, Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
-    Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop, TargetCredentials,
-    TargetSpec, TcpCheck, Template, Tunnel, UpdateWindow, VolumeMount, VolumeSpec, ZfsTarget,
+    ReplicationMode, Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop,
+    TargetCredentials, TargetSpec, TcpCheck, Template, Tunnel, UpdateWindow, VolumeMount,
+    VolumeSpec, ZfsTarget,
 };
 use crate::access::{Grant, Invited};
 use crate::availability::Availability;
@@ -130,7 +131,7 @@ needs! {
     Availability { downtime, resolution } => { Availability if true };
     UpdateWindow { at, within, time_zone } => { Apps if true };
     Replicate { mode, without_copy, timeout, every, copies, spread, alert_after }
-        => { Synchronous if !mode.is_async() || without_copy.is_some() || timeout.is_some() };
+        => { Synchronous if *mode == ReplicationMode::Sync || without_copy.is_some() || timeout.is_some() };
     Failover { mode, after, max_data_loss };
     SnapshotRetention { keep_last, keep_hourly, keep_daily };
     BackupPolicy {

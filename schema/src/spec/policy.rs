@@ -41,7 +41,7 @@ impl Default for Policy {
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Replicate {
     /// With `sync`, the grain acknowledges a write only after another node has it.
-    #[serde(skip_serializing_if = "ReplicationMode::is_async")]
+    #[serde(skip_serializing_if = "crate::is_default")]
     pub mode: ReplicationMode,
     /// With `mode: sync`: what the grain does while no copy can be reached. The default is `continue`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -17,14 +17,6 @@ pub enum ReplicationMode {
     Sync,
 }
 
-impl ReplicationMode {
-    /// Returns whether this is the default.
-    #[must_use]
-    pub fn is_async(&self) -> bool {
-        *self == Self::Async
-    }
-}
-
 /// What a grain with synchronous replication does while no copy can be reached.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -40,7 +32,7 @@ impl Replicate {
     /// Returns whether answers wait for a copy.
     #[must_use]
     pub fn is_sync(&self) -> bool {
-        !self.mode.is_async()
+        self.mode == ReplicationMode::Sync
     }
 
     /// Returns whether the grain answers while no copy can be reached.

@@ -20,7 +20,7 @@ pub struct VolumeSpec {
     #[serde(default = "default_policy")]
     pub policy: Name,
     /// Requirements and preferences for its node.
-    #[serde(default, skip_serializing_if = "Placement::is_empty")]
+    #[serde(default, skip_serializing_if = "crate::is_default")]
     pub placement: Placement,
     /// Name of a pool under `[pools]` in the configuration of nodes. A node without it uses its main pool. Data that a
     /// node already has stays in its pool.
