@@ -10,7 +10,7 @@ use crate::id::Name;
 use crate::unit::Span;
 
 /// Rules for the copies, the failover, the snapshots and the backups of a class of grains.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 pub struct Policy {
     /// How copies are made.
@@ -28,12 +28,6 @@ pub struct Policy {
     /// The downtime budget of each grain. By default there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub availability: Option<Availability>,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self::standard()
-    }
 }
 
 /// How copies are made.
@@ -62,7 +56,15 @@ pub struct Replicate {
 
 impl Default for Replicate {
     fn default() -> Self {
-        Policy::standard().replicate
+        Self {
+            mode: ReplicationMode::Async,
+            without_copy: None,
+            timeout: None,
+            every: Span::from_secs(15),
+            copies: 2,
+            spread: Some("zone".to_owned()),
+            alert_after: Span::from_secs(120),
+        }
     }
 }
 
@@ -80,7 +82,11 @@ pub struct Failover {
 
 impl Default for Failover {
     fn default() -> Self {
-        Policy::standard().failover
+        Self {
+            mode: FailoverMode::Auto,
+            after: Span::from_secs(180),
+            max_data_loss: Span::from_secs(60),
+        }
     }
 }
 
@@ -126,26 +132,7 @@ impl Policy {
     /// minutes.
     #[must_use]
     pub fn standard() -> Self {
-        Self {
-            replicate: Replicate {
-                mode: ReplicationMode::Async,
-                without_copy: None,
-                timeout: None,
-                every: Span::from_secs(15),
-                copies: 2,
-                spread: Some("zone".to_owned()),
-                alert_after: Span::from_secs(120),
-            },
-            failover: Failover {
-                mode: FailoverMode::Auto,
-                after: Span::from_secs(180),
-                max_data_loss: Span::from_secs(60),
-            },
-            snapshots: SnapshotRetention::default(),
-            backup: None,
-            updates: None,
-            availability: None,
-        }
+        Self::default()
     }
 
     /// Returns the policies of every new cluster: `relaxed`, `standard`, `prompt`.
@@ -156,7 +143,7 @@ impl Policy {
                 every: Span::from_secs(300),
                 copies: 1,
                 alert_after: Span::from_secs(1800),
-                ..Self::standard().replicate
+                ..Replicate::default()
             },
             failover: Failover {
                 mode: FailoverMode::Auto,

@@ -52,14 +52,13 @@ impl Policy {
     /// Returns the built-in policy `lossless`. A cluster has it as soon as all nodes can decode it.
     #[must_use]
     pub fn lossless() -> (Name, Self) {
-        let standard = Self::standard();
         let replicate = Replicate {
             mode: ReplicationMode::Sync,
             without_copy: Some(WithoutCopy::Wait),
-            ..standard.replicate.clone()
+            ..Replicate::default()
         };
-        let failover = Failover { after: Span::ZERO, ..standard.failover.clone() };
+        let failover = Failover { after: Span::ZERO, ..Failover::default() };
         let name = "lossless".parse().unwrap_or_else(|_| unreachable!("a valid name"));
-        (name, Self { replicate, failover, ..standard })
+        (name, Self { replicate, failover, ..Self::standard() })
     }
 }
