@@ -7,7 +7,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Serialize, Serializer, de};
 
 use crate::text::InvalidText;
 
@@ -308,19 +308,21 @@ impl<T: Quantity> de::Visitor<'_> for QuantityVisitor<T> {
     }
 }
 
+/// Implements [`Quantity`], and reads the type from a text or a number.
 macro_rules! text_form {
     ($name:ident, $expecting:literal) => {
-        impl Quantity for $name {
+        impl $crate::unit::Quantity for $name {
             const EXPECTED: &str = $expecting;
         }
 
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                deserializer.deserialize_any(QuantityVisitor::<Self>(Self::from_str))
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                deserializer.deserialize_any($crate::unit::QuantityVisitor::<Self>(Self::from_str))
             }
         }
     };
 }
+pub(crate) use text_form;
 
 text_form!(Bytes, "a size with its unit such as `256MiB`");
 text_form!(Span, "a time span with its unit such as `30s`");

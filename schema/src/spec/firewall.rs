@@ -58,11 +58,7 @@ impl FromStr for Ports {
     type Err = InvalidText;
     fn from_str(text: &str) -> Result<Self, InvalidText> {
         let what = "a range of ports";
-        let port = |part: &str| {
-            let digits = !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-            part.parse::<u16>().ok().filter(|port| digits && *port > 0)
-        };
-        let ends = text.split_once('-').map(|(first, last)| (port(first), port(last)));
+        let ends = text.split_once('-').map(|(first, last)| (parse_port(first), parse_port(last)));
         match ends {
             Some((Some(first), Some(last))) if first <= last => Ok(Self { first, last }),
             Some((Some(_), Some(_))) => Err(bad_address(text, what, "it ends before it begins")),
@@ -73,6 +69,10 @@ impl FromStr for Ports {
     }
 }
 as_text!(Ports, "Ports from one to another, both included.", "8000-8010");
+
+pub(super) fn parse_port(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|port| *port > 0 && text.bytes().all(|byte| byte.is_ascii_digit()))
+}
 
 /// The remote side of a connection: `any`, `internet`, an address or a block of addresses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

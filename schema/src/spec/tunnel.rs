@@ -4,14 +4,15 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use utoipa::openapi::schema::{SchemaType, Type};
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema};
 
+use super::firewall::parse_port;
 use super::network::bad_address;
 use super::{HostName, Ports};
 use crate::text::{InvalidText, as_text};
-use crate::unit::{Quantity, QuantityVisitor};
+use crate::unit::text_form;
 
 /// The usual UDP port of WireGuard.
 const WIREGUARD_PORT: u16 = 51_820;
@@ -103,10 +104,6 @@ as_text!(
     "vps.example.org:51820"
 );
 
-fn parse_port(text: &str) -> Option<u16> {
-    text.parse().ok().filter(|port| *port > 0 && text.bytes().all(|byte| byte.is_ascii_digit()))
-}
-
 /// One port or a range, of TCP or UDP: `443`, `53/udp`, `8000-8010`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TunnelPort {
@@ -155,9 +152,7 @@ impl FromStr for TunnelPort {
     }
 }
 
-impl Quantity for TunnelPort {
-    const EXPECTED: &str = "a port such as `443` or `53/udp`";
-}
+text_form!(TunnelPort, "a port such as `443` or `53/udp`");
 
 impl Serialize for TunnelPort {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -165,12 +160,6 @@ impl Serialize for TunnelPort {
             true => serializer.serialize_u16(self.range.first),
             false => serializer.collect_str(self),
         }
-    }
-}
-
-impl<'de> Deserialize<'de> for TunnelPort {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(QuantityVisitor::<Self>(Self::from_str))
     }
 }
 
