@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::health::port;
-use crate::spec::{Egress, GrainDocument, Ingress, NetworkSpec, Ports, Protocol, Range};
+use crate::spec::{Egress, GrainDocument, Ingress, NetworkSpec, Ports, Protocol, Range, number};
 use crate::strict::{Faults, Validate};
 
 const OPENINGS_MAX: usize = 256;
@@ -101,8 +101,8 @@ impl Validate for NetworkSpec {
         }
         if let Some(pool) = self.v6 {
             faults.part_with("/v6", |faults| family(pool, false, faults));
-            let wide = pool.as_block().is_none_or(|block| block.prefix() < V6_PREFIX_MIN);
-            if !pool.first().is_ipv4() && wide && too_wide(pool) {
+            let size = number(pool.last()) - number(pool.first());
+            if size >= 1 << (128 - u32::from(V6_PREFIX_MIN)) {
                 let detail = format!("{pool} is larger than a network of /{V6_PREFIX_MIN}");
                 let hint = format!("choose one /{V6_PREFIX_MIN} of it");
                 faults.add_with_hint("/v6", detail, hint);
@@ -114,11 +114,6 @@ impl Validate for NetworkSpec {
             faults.add_with_hint("/exclude", detail, "combine them into ranges");
         }
     }
-}
-
-fn too_wide(pool: Range) -> bool {
-    let size = crate::spec::number(pool.last()) - crate::spec::number(pool.first());
-    size >= 1 << (128 - u32::from(V6_PREFIX_MIN))
 }
 
 /// Adds an error if the addresses of a pool belong to the other family, or if machines cannot have them.
