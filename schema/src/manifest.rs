@@ -23,7 +23,8 @@ use crate::spec::{
 };
 use crate::strict::{
     Decoded, DocumentStream, FAULTS_MAX, Faults, KeyName, PathSegment, SourceTree, SourceValue,
-    Validate, documents, elements, list, manifest_pointer, nearest, pointer, read, truncate,
+    Validate, documents, elements, list, manifest_pointer, nearest, pointer, read, suggestion,
+    truncate,
 };
 
 mod error;
@@ -267,12 +268,9 @@ fn header(tree: &SourceTree) -> Vec<FieldError> {
                 FieldError::new(at, "`status` is set by SCRAP and cannot be part of a manifest");
             fault.with_hint("remove it; the desired state belongs in `spec`")
         } else {
-            let fault =
-                FieldError::new(at, format!("there is no key `{}` here", truncate(&entry.key)));
-            match nearest(&entry.key, KEYS) {
-                Some(near) => fault.with_hint(format!("did you mean `{near}`?")),
-                None => fault.with_hint(format!("allowed keys: {}", list(KEYS))),
-            }
+            let hint = suggestion(nearest(&entry.key, KEYS), KEYS.into_iter(), "keys");
+            let detail = format!("there is no key `{}` here", truncate(&entry.key));
+            FieldError::new(at, detail).with_hint(hint)
         };
         faults.push(entry.position.attach(fault));
     }

@@ -32,7 +32,7 @@ pub use key_names::{KEY_NAMES, KeyName, adopt_key_names, manifest_pointer};
 pub use suggest::{list, nearest};
 pub use toml_text::TomlText;
 pub(crate) use tree::{PathSegment, SourceTree, SourceValue, pointer};
-pub(crate) use type_errors::truncate;
+pub(crate) use type_errors::{suggestion, truncate};
 pub use validate::{Faults, Validate};
 pub(crate) use yaml::DocumentStream;
 

@@ -108,11 +108,12 @@ impl SourceTree {
         entries.iter().find(|entry| entry.key == key)
     }
 
-    /// Returns the value of a step, with the position for error messages: that of the key if the value is a map, a list
-    /// or null, otherwise that of the value.
-    fn child(&self, step: &str) -> Option<(&SourceTree, TextPosition)> {
+    /// Returns the value of one part of a JSON pointer, with the position for error messages: that of the key if the
+    /// value is a map, a list or null, otherwise that of the value.
+    fn child(&self, part: &str) -> Option<(&SourceTree, TextPosition)> {
+        let step = part.replace("~1", "/").replace("~0", "~");
         match &self.value {
-            SourceValue::Map(_) => self.entry(step).map(|entry| match entry.value.value {
+            SourceValue::Map(_) => self.entry(&step).map(|entry| match entry.value.value {
                 SourceValue::List(_)
                 | SourceValue::Map(_)
                 | SourceValue::Null
@@ -132,15 +133,10 @@ impl SourceTree {
         }
     }
 
-    /// Returns the value of one part of a JSON pointer, as [`Self::child`] does.
-    fn step(&self, part: &str) -> Option<(&SourceTree, TextPosition)> {
-        self.child(&part.replace("~1", "/").replace("~0", "~"))
-    }
-
     /// Returns whether a JSON pointer leads to a value.
     pub(crate) fn has(&self, pointer: &str) -> bool {
         let mut parts = pointer.split('/').skip(1);
-        parts.try_fold(self, |tree, part| tree.step(part).map(|(child, _)| child)).is_some()
+        parts.try_fold(self, |tree, part| tree.child(part).map(|(child, _)| child)).is_some()
     }
 
     /// Sets the position of an error to that of its pointer, or of the nearest enclosing value that exists. If the
@@ -148,7 +144,7 @@ impl SourceTree {
     pub(crate) fn locate(&self, error: &mut FieldError) {
         let (mut tree, mut position) = (self, self.position);
         let is_exact = error.pointer.split('/').skip(1).all(|part| {
-            tree.step(part).map(|(child, at)| (tree, position) = (child, at)).is_some()
+            tree.child(part).map(|(child, at)| (tree, position) = (child, at)).is_some()
         });
         if is_exact {
             super::spelling::restore(&mut error.detail, &tree.value);

@@ -152,7 +152,7 @@ fn type_hint(text: Option<&str>, number: bool, expected: &str) -> Option<String>
 }
 
 /// Returns advice for a word that is not allowed. `near` is the most similar allowed word.
-fn suggestion(
+pub(crate) fn suggestion(
     near: Option<&str>,
     allowed: impl ExactSizeIterator<Item = &'static str>,
     kind: &str,
