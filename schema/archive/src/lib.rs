@@ -90,21 +90,6 @@ pub enum ArchiveError {
     },
 }
 
-impl ArchiveError {
-    /// Returns true if the archive caused the error, and false if this machine did.
-    #[must_use]
-    pub fn is_caused_by_archive(&self) -> bool {
-        match self {
-            Self::Damaged(_)
-            | Self::Empty
-            | Self::BadEntry { .. }
-            | Self::TooLarge(_)
-            | Self::TooMany(_) => true,
-            Self::Write { .. } => false,
-        }
-    }
-}
-
 /// Formats a name from an archive for a terminal: escapes control characters and truncates after 120 characters.
 fn escaped_name(path: &Path) -> String {
     let text = path.to_string_lossy();

@@ -88,7 +88,7 @@ fn unpack_rejects_entries_outside_the_tree() {
     ] {
         let tree = tempfile::tempdir_in(outside.path()).unwrap();
         let error = unpack_entries(tree.path(), &entries).unwrap_err();
-        assert!(error.is_caused_by_archive(), "{error}");
+        assert!(!matches!(error, ArchiveError::Write { .. }), "{error}");
         assert!(error.to_string().contains(why), "{error} does not contain {why:?}");
         assert_eq!(std::fs::read_to_string(&victim).unwrap(), "safe");
         assert!(!outside.path().join("new").exists());
@@ -181,7 +181,7 @@ fn unpack_rejects_headers_that_are_too_large() {
             assert_eq!(std::fs::read(tree.path().join("a")).unwrap(), b"abc");
         } else {
             let error = unpacked.unwrap_err();
-            assert!(error.is_caused_by_archive(), "{error:?}");
+            assert!(!matches!(error, ArchiveError::Write { .. }), "{error:?}");
         }
     }
 }
