@@ -239,18 +239,14 @@ impl Reader<'_> {
             .and_then(|it| self.folder_of_volume(root, it))
             .unwrap_or(name.to_owned());
         let given = given.filter(|it| *it != self.default_name(&folder));
-        let is_memory = definition
-            .get("driver_opts")
-            .and_then(|it| self.string(it, "type"))
-            .is_some_and(|it| it == "tmpfs");
-        if !self.has_volume(&folder) && !is_memory {
+        let options = definition.get("driver_opts").unwrap_or(definition);
+        let [kind, device, flags] =
+            ["type", "device", "o"].map(|key| self.string(options, key).unwrap_or_default());
+        if !self.has_volume(&folder) && kind != "tmpfs" {
             let message =
                 "these volumes are created in the grain, without the data that they have in Docker";
             self.note_item(definition, message, name, hint);
         }
-        let options = definition.get("driver_opts").unwrap_or(definition);
-        let [kind, device, flags] =
-            ["type", "device", "o"].map(|key| self.string(options, key).unwrap_or_default());
         let is_local = self.string(definition, "driver").is_none_or(|driver| driver == "local");
         if is_local && kind == "tmpfs" {
             let message = "each service has its own copy of these volumes in memory";

@@ -59,11 +59,8 @@ impl Reader<'_> {
         if self.is_on(node, "use_api_socket") {
             self.refuse_keys(node, "use_api_socket", NO_DOCKER, RUN_DOCKER);
         }
-        if let Some((_, at)) =
-            self.entries(node, "labels").iter().find(|it| !it.0.starts_with("traefik."))
-        {
-            let message = "these keys have no effect";
-            self.note_item(node.get("labels").unwrap_or(at), message, "labels", "");
+        if self.entries(node, "labels").iter().any(|it| !it.0.starts_with("traefik.")) {
+            self.unused(node, "", "labels");
         }
         self.devices(node);
         self.platform(node);
