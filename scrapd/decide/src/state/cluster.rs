@@ -24,7 +24,6 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Timing;
 use serde::{Deserialize, Serialize};
 
-use self::node::is_first;
 use crate::mutant::{self, Mutant};
 
 mod addresses;
@@ -159,7 +158,7 @@ pub struct Identity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disarmed: Option<Disarmed>,
     /// Generation of the cluster: 0, or the value of the last recovery from one node (`docs/decisions/0023`).
-    #[serde(default, skip_serializing_if = "is_first")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub generation: u64,
     /// Log index of the last entry that may have changed which grains need a lease.
     #[serde(default)]
@@ -456,4 +455,9 @@ pub fn wanted_voters(cluster: &Cluster) -> usize {
         4 => 3,
         _ => 5,
     }
+}
+
+/// Returns whether a field is left out of its stored row.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

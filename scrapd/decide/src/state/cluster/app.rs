@@ -94,10 +94,6 @@ pub struct Undone {
 }
 
 impl AppState {
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Returns the period in which a snapshot was taken. `None`: it is the present one, or it is not known any more.
     pub(crate) fn earlier_period(&self, mark: Mark) -> Option<&EarlierPeriod> {
         self.earlier.iter().find(|it| it.contains(mark))

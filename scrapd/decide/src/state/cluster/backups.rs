@@ -203,9 +203,3 @@ pub struct GrainBackups {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_test: bool,
 }
-
-impl GrainBackups {
-    pub(super) fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}

@@ -24,12 +24,6 @@ pub enum EpochRejection {
     Confirmed,
 }
 
-impl EpochRejection {
-    pub(super) fn is_no(&self) -> bool {
-        *self == Self::No
-    }
-}
-
 /// Maximum number of epochs in the history of a grain.
 pub(crate) const EPOCH_HISTORY_MAX: usize = 64;
 

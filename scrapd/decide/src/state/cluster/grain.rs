@@ -16,6 +16,7 @@ use super::addresses::{AddressPair, GrainAddresses};
 use super::app::AppState;
 use super::backups::GrainBackups;
 use super::epochs::{EPOCH_HISTORY_MAX, EpochLineage, EpochRejection, FailoverRecord, OwnerEpoch};
+use super::is_default;
 use super::node::Liveness;
 use super::stage::Stage;
 use super::sync::SyncState;
@@ -68,12 +69,6 @@ pub struct AutoSize {
     pub disk_changes: u64,
 }
 
-impl AutoSize {
-    fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 /// The first id that a grain can have in a cluster that version 0.1.5 or earlier has formed.
 pub const IDS_FIRST: u32 = 1_000_000;
 
@@ -118,7 +113,7 @@ pub struct Grain {
     #[serde(rename = "away")]
     pub pinned_copy_bases: BTreeMap<NodeId, Option<Guid>>,
     /// The copy for which its answers wait.
-    #[serde(default, skip_serializing_if = "SyncState::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub sync: SyncState,
     /// Datasets that administrators have created on each node below those of the grain. They are not copied.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -130,7 +125,7 @@ pub struct Grain {
     /// prove that the grain has stopped.
     pub armed: bool,
     /// Whether the owner has rejected this epoch.
-    #[serde(rename = "declined", default, skip_serializing_if = "EpochRejection::is_no")]
+    #[serde(rename = "declined", default, skip_serializing_if = "is_default")]
     pub epoch_rejection: EpochRejection,
     /// Since when the grain answers in this epoch. `None`: it is verified stopped or has not answered yet.
     pub started: Option<Timestamp>,
@@ -199,13 +194,13 @@ pub struct Grain {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspended: Option<Timestamp>,
     /// Its relations to backups.
-    #[serde(default, skip_serializing_if = "GrainBackups::is_empty")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub backups: GrainBackups,
     /// The versions of an application.
-    #[serde(default, skip_serializing_if = "AppState::is_empty")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub app: AppState,
     /// Its current size, for the resources that are `auto`.
-    #[serde(default, skip_serializing_if = "AutoSize::is_empty")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub size: AutoSize,
     /// Log index of the last entry that changed the grain or its orphans. [`crate::apply`] rejects a report from a node
     /// that had not applied this entry when it read the state.

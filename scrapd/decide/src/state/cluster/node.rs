@@ -7,6 +7,8 @@ use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::is_default;
+
 /// A member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
@@ -33,7 +35,7 @@ pub struct Node {
     /// Hardware and software of the machine.
     pub facts: NodeFacts,
     /// Its devices and directories.
-    #[serde(default, skip_serializing_if = "is_empty")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub offer: NodeOffer,
     /// When they have last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,12 +80,8 @@ pub struct Node {
     pub created: Timestamp,
     /// The generation in which the node is a member. A node of an earlier generation is stale and takes no part in the
     /// cluster.
-    #[serde(default, skip_serializing_if = "is_first")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub generation: u64,
-}
-
-fn is_empty(offer: &NodeOffer) -> bool {
-    *offer == NodeOffer::default()
 }
 
 impl Node {
@@ -220,9 +218,4 @@ impl Liveness {
             Self::Joining | Self::Online | Self::Suspect { .. } => false,
         }
     }
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
-pub(super) fn is_first(generation: &u64) -> bool {
-    *generation == 0
 }

@@ -30,10 +30,6 @@ pub struct SyncInterruption {
 }
 
 impl SyncState {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Returns the copies for which answers wait.
     pub fn required(&self) -> impl Iterator<Item = NodeId> + Clone + use<> {
         self.copy.into_iter().chain(self.next)
