@@ -226,7 +226,7 @@ impl Observed {
         });
         let silent = |node: &NodeId, attempt: &mut FencingAttempt| {
             let node = cluster.nodes.get(node);
-            node.is_some_and(|it| it.boot == Some(attempt.boot()) && !it.liveness.is_online())
+            node.is_some_and(|it| it.boot == Some(attempt.boot) && !it.liveness.is_online())
         };
         self.attempts.retain(silent);
         self.growth.retain(|(node, _), _| cluster.nodes.contains_key(node));

@@ -41,17 +41,19 @@ fn decide_one(
     how: &FenceSpec,
     plan: &mut ClusterPlan,
 ) {
-    let attempt = view.observed.attempts.get(&node.id).filter(|attempt| attempt.boot() == boot);
+    let attempt = view.observed.attempts.get(&node.id).filter(|attempt| attempt.boot == boot);
     let program = how.program.to_string();
     let subject = Subject::Node(node.id);
     match attempt {
-        Some(FencingAttempt::Running { .. }) => {
+        Some(FencingAttempt { failure: None, .. }) => {
             plan.wait(subject, BlockedReason::CutsPower { program })
         }
-        Some(FencingAttempt::Failed { why, retry_at, .. }) if view.now.boot < *retry_at => {
+        Some(FencingAttempt { failure: Some((why, retry_at)), .. })
+            if view.now.boot < *retry_at =>
+        {
             plan.wait(subject, BlockedReason::CannotCutPower { program, why: why.clone() });
         }
-        Some(FencingAttempt::Failed { .. }) | None => {
+        Some(_) | None => {
             // The settings and hooks on the voters contain this name.
             let (name, how) = (node.joined_name().clone(), how.clone());
             plan.cuts.push(FencingRequest { node: node.id, boot, name, how });

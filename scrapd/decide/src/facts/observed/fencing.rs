@@ -13,49 +13,22 @@ const FENCING_RETRY_MAX: Span = Span::from_secs(60);
 
 /// An attempt to cut the power of an unresponsive node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FencingAttempt {
-    /// The program runs, or its success is not committed yet.
-    Running {
-        /// The start of the node's daemon that is unresponsive.
-        boot: BootId,
-        /// Number of failed attempts before this one.
-        failed: u32,
-    },
-    /// The attempt failed.
-    Failed {
-        /// The start of the node's daemon that is unresponsive.
-        boot: BootId,
-        /// Number of failed attempts in a row.
-        failed: u32,
-        /// The reason.
-        why: String,
-        /// Time of the next attempt.
-        retry_at: BootTime,
-    },
-}
-
-impl FencingAttempt {
-    /// Returns the start of the node's daemon for which the attempt was made.
-    #[must_use]
-    pub fn boot(&self) -> BootId {
-        match self {
-            Self::Running { boot, .. } | Self::Failed { boot, .. } => *boot,
-        }
-    }
-
-    fn failed(&self) -> u32 {
-        match self {
-            Self::Running { failed, .. } | Self::Failed { failed, .. } => *failed,
-        }
-    }
+pub struct FencingAttempt {
+    /// The start of the node's daemon that is unresponsive.
+    pub boot: BootId,
+    /// Number of failed attempts in a row.
+    pub failed: u32,
+    /// Why the attempt failed, and the time of the next one. `None`: the program runs, or its success is not committed
+    /// yet.
+    pub failure: Option<(String, BootTime)>,
 }
 
 impl Observed {
     /// Records that an attempt to cut the power of a node begins.
     pub fn record_fencing_started(&mut self, node: NodeId, boot: BootId) {
-        let before = self.attempts.get(&node).filter(|attempt| attempt.boot() == boot);
-        let failed = before.map_or(0, FencingAttempt::failed);
-        self.attempts.insert(node, FencingAttempt::Running { boot, failed });
+        let before = self.attempts.get(&node).filter(|attempt| attempt.boot == boot);
+        let failed = before.map_or(0, |attempt| attempt.failed);
+        self.attempts.insert(node, FencingAttempt { boot, failed, failure: None });
     }
 
     /// Records that the attempt failed. Returns whether it is the first one that failed.
@@ -66,13 +39,14 @@ impl Observed {
         why: String,
         now: BootTime,
     ) -> bool {
-        let Some(attempt) = self.attempts.get_mut(&node).filter(|it| it.boot() == boot) else {
+        let Some(attempt) = self.attempts.get_mut(&node).filter(|it| it.boot == boot) else {
             return false;
         };
-        let before = attempt.failed();
+        let before = attempt.failed;
         let pause = FENCING_RETRY_FIRST.ms().checked_shl(before.min(16)).unwrap_or(u64::MAX);
         let retry_at = now + Span::from_ms(pause.min(FENCING_RETRY_MAX.ms()));
-        *attempt = FencingAttempt::Failed { boot, failed: before.saturating_add(1), why, retry_at };
+        attempt.failed = before.saturating_add(1);
+        attempt.failure = Some((why, retry_at));
         before == 0
     }
 }
