@@ -5,12 +5,10 @@
 //! **Never:** predict what happens to single grains. `forecast` does that.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use scrap_schema::id::NodeId;
 
 use crate::state::cluster::{Cluster, LEASE_VOTERS};
-use crate::state::rules::count;
 
 /// The voters of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,16 +69,6 @@ impl Quorum {
             (1, _) => "one more voter may fail".to_owned(),
             (spare, _) => format!("{spare} more voters may fail"),
         }
-    }
-}
-
-impl fmt::Display for Quorum {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (answering, needed) = (self.answering, self.needed());
-        let voters = count(self.voters, "voter");
-        let verb = if answering == 1 { "is online" } else { "are online" };
-        let are = if needed == 1 { "is" } else { "are" };
-        write!(f, "{answering} of {voters} {verb}, {needed} {are} needed")
     }
 }
 

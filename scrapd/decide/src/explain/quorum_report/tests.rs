@@ -11,6 +11,7 @@ use scrap_schema::node::NodeRole;
 use super::{Quorum, advice};
 use crate::explain::forecast::{Failure, ForecastInput, forecast};
 use crate::fixture::{TestCluster, WEB, copy};
+use crate::state::rules::count;
 
 const MAIL: GrainId = GrainId(2);
 const BLOG: GrainId = GrainId(3);
@@ -44,6 +45,14 @@ fn reported(world: &mut TestCluster) {
     }
 }
 
+fn describe(quorum: Quorum) -> String {
+    let (answering, needed) = (quorum.answering, quorum.needed());
+    let voters = count(quorum.voters, "voter");
+    let verb = if answering == 1 { "is online" } else { "are online" };
+    let are = if needed == 1 { "is" } else { "are" };
+    format!("{answering} of {voters} {verb}, {needed} {are} needed")
+}
+
 #[expect(clippy::needless_pass_by_value, reason = "a golden is written where it is used")]
 #[track_caller]
 fn check(mut world: TestCluster, voters: u64, expected: Expect) {
@@ -51,7 +60,7 @@ fn check(mut world: TestCluster, voters: u64, expected: Expect) {
     let voters: BTreeSet<NodeId> = (1..=voters).map(NodeId).collect();
     let quorum = Quorum::of(&world.cluster, &voters);
     let leased = world.cluster.grains.values().filter(|it| it.armed).count();
-    let mut text = format!("{quorum}\n{}\n", quorum.next_loss(leased));
+    let mut text = format!("{}\n{}\n", describe(quorum), quorum.next_loss(leased));
     let TestCluster { cluster, observed, now, .. } = &world;
     let input = ForecastInput { cluster, observed, voters: &voters, now: *now };
     for node in cluster.nodes.values().filter(|node| node.liveness.is_online()) {

@@ -31,13 +31,6 @@ impl Lease {
         let late = if mutant::is(Mutant::KillsLate) { timing.lease } else { Span::ZERO };
         self.granted.map(|granted| granted + timing.lease + late)
     }
-
-    /// Returns when [`Lease::is_held`] becomes `false` if no further renewal is granted; `None`: it is `false` already.
-    #[must_use]
-    pub fn next_deadline(self, timing: Timing, now: BootTime) -> Option<BootTime> {
-        let stop = self.granted.map(|granted| granted + timing.stop);
-        stop.filter(|stop| now < *stop)
-    }
 }
 
 /// Maximum number of grants that wait for log entries. More of them would not help a node that is so far behind.

@@ -15,20 +15,19 @@ use crate::leader::plan_cluster;
 use crate::state::cluster::Liveness;
 use crate::state::rules::too_many_nodes_silent;
 
-fn lease_state(granted: Option<u64>, now: u64) -> (bool, Option<u64>, Option<u64>) {
+fn lease_state(granted: Option<u64>, now: u64) -> (bool, Option<u64>) {
     let (lease, timing) = (Lease { granted: granted.map(BootTime) }, Timing::default());
     let now = BootTime(now);
-    let next = lease.next_deadline(timing, now).map(|at| at.0);
-    (lease.is_held(timing, now), lease.deadline(timing).map(|at| at.0), next)
+    (lease.is_held(timing, now), lease.deadline(timing).map(|at| at.0))
 }
 
 #[test]
 fn lease_counts_from_send_time_and_expires_before_kill_deadline() {
-    assert_eq!(lease_state(None, 0), (false, None, None));
-    assert_eq!(lease_state(Some(1_000), 1_000), (true, Some(10_000), Some(7_000)));
-    assert_eq!(lease_state(Some(1_000), 6_999), (true, Some(10_000), Some(7_000)));
-    assert_eq!(lease_state(Some(1_000), 7_000), (false, Some(10_000), None));
-    assert_eq!(lease_state(Some(1_000), 99_000), (false, Some(10_000), None));
+    assert_eq!(lease_state(None, 0), (false, None));
+    assert_eq!(lease_state(Some(1_000), 1_000), (true, Some(10_000)));
+    assert_eq!(lease_state(Some(1_000), 6_999), (true, Some(10_000)));
+    assert_eq!(lease_state(Some(1_000), 7_000), (false, Some(10_000)));
+    assert_eq!(lease_state(Some(1_000), 99_000), (false, Some(10_000)));
 }
 
 fn answer(verdict: RenewalStatus, sent: u64, index: u64) -> RenewalAnswer {
