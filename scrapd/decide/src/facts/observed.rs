@@ -176,25 +176,13 @@ impl Observed {
         if renewal.sent < stored.sent {
             return stored.full;
         }
-        stored.sent = renewal.sent;
-        stored.last = now.boot;
-        stored.wall = renewal.wall;
-        stored.received = now.wall;
-        stored.usage = renewal.usage;
-        stored.pool.clone_from(&renewal.pool);
-        if let Some(disks) = &renewal.disks {
-            stored.disks.clone_from(disks);
-        }
-        stored.pools.clone_from(&renewal.pools);
+        let earlier = std::mem::replace(stored, NodeReport::new(renewal, now));
+        stored.disks = renewal.disks.clone().unwrap_or(earlier.disks);
+        (stored.limits, stored.previous_run_end) = (earlier.limits, earlier.previous_run_end);
+        (stored.full, stored.grains) = (earlier.full, earlier.grains);
         for (name, pool) in stored.all_pools() {
             self.growth.entry((renewal.node, name.cloned())).or_default().record(pool, now.boot);
         }
-        stored.encryption.clone_from(&renewal.encryption);
-        stored.network.clone_from(&renewal.network);
-        stored.runtime.clone_from(&renewal.runtime);
-        stored.apps.clone_from(&renewal.apps);
-        stored.sync.clone_from(&renewal.sync);
-        stored.orphans.clone_from(&renewal.orphans);
         // A renewal to an earlier leader was delayed, and the copies on the node can have received data since.
         let is_delayed = renewal.term.zip(self.term).is_some_and(|(sent_to, own)| sent_to != own);
         if is_delayed && !mutant::is(Mutant::AcceptsOldTerms) {
