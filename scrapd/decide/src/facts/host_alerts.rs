@@ -73,20 +73,12 @@ pub fn pool_alert(
     previous: &PoolFacts,
     current: &PoolFacts,
 ) -> Option<HostAlert> {
-    let is_new = current.state != previous.state;
-    let state = match current.state {
-        PoolState::Online if is_new => Some(format!("was {} and is online again", previous.state)),
-        PoolState::Degraded | PoolState::ReadOnly | PoolState::Suspended | PoolState::Faulted
-            if is_new =>
-        {
-            Some(format!("is {} now", current.state))
+    let state = (current.state != previous.state).then(|| match current.state {
+        PoolState::Online => format!("was {} and is online again", previous.state),
+        PoolState::Degraded | PoolState::ReadOnly | PoolState::Suspended | PoolState::Faulted => {
+            format!("is {} now", current.state)
         }
-        PoolState::Online
-        | PoolState::Degraded
-        | PoolState::ReadOnly
-        | PoolState::Suspended
-        | PoolState::Faulted => None,
-    };
+    });
     let errors = match current.errors {
         0 if previous.errors > 0 => Some("has no known errors any more".to_owned()),
         1 if previous.errors == 0 => Some("has an error that it could not repair".to_owned()),
