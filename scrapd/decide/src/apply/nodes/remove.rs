@@ -5,7 +5,7 @@ use scrap_schema::id::NodeId;
 
 use crate::apply::change::{EventSubject, StateChange, unchanged_since};
 use crate::apply::templates;
-use crate::state::cluster::{Cluster, Grain, Key, Node, Orphan, OrphanKey, Outcome};
+use crate::state::cluster::{Cluster, Grain, Key, Node, OrphanKey, Outcome};
 use crate::state::refusal::{ORPHANS, Refusal, UNCOPIED_DATA};
 use crate::state::rules::orphan_is_elsewhere;
 
@@ -21,7 +21,7 @@ pub(in crate::apply) fn remove(
     if let Some(refusal) = removal_refusals(change.cluster, id, leave_orphans).into_iter().next() {
         return Err(refusal);
     }
-    let OrphansOfNode { elsewhere, only_here: orphans } = OrphansOfNode::of(change.cluster, id);
+    let (elsewhere, orphans) = orphans_of(change.cluster, id);
     for grain in change.grain_ids(|grain| grain.standbys.contains(&id)) {
         change.grain_mut(grain)?.standbys.remove(&id);
     }
@@ -63,7 +63,7 @@ pub fn removal_refusals(cluster: &Cluster, id: NodeId, leave_orphans: bool) -> V
     let grains = cluster.grains.values();
     let users = grains.filter(|grain| grain.owner == Some(id) || uses(grain, id));
     refusals.extend(users.map(|grain| used_by_grain(node, grain)));
-    let orphans = OrphansOfNode::of(cluster, id).only_here;
+    let (_, orphans) = orphans_of(cluster, id);
     if !leave_orphans && !orphans.is_empty() {
         let called = |orphan: &OrphanKey| {
             format!("{} of epoch {}", cluster.grain_name(orphan.grain), orphan.epoch)
@@ -94,23 +94,13 @@ fn used_by_grain(node: &Node, grain: &Grain) -> Refusal {
     Refusal::in_use("node", &node.name, grain.display_name())
 }
 
-/// The orphans of a node.
-struct OrphansOfNode {
-    /// Not lost with this node: orphans that its machine has reported as another node, or that another node has as
-    /// well.
-    elsewhere: Vec<OrphanKey>,
-    /// The others.
-    only_here: Vec<OrphanKey>,
-}
-
-impl OrphansOfNode {
-    fn of(cluster: &Cluster, id: NodeId) -> Self {
-        let orphans = cluster.orphans.values().filter(|orphan| orphan.key.node == id);
-        let (elsewhere, only_here): (Vec<&Orphan>, Vec<&Orphan>) =
-            orphans.partition(|orphan| orphan_is_elsewhere(cluster, orphan));
-        let keys = |orphans: Vec<&Orphan>| orphans.iter().map(|it| it.key).collect();
-        Self { elsewhere: keys(elsewhere), only_here: keys(only_here) }
-    }
+/// Returns the orphans of a node that are not lost with it, and the others. Its machine has reported the former as
+/// another node, or another node has them as well.
+fn orphans_of(cluster: &Cluster, id: NodeId) -> (Vec<OrphanKey>, Vec<OrphanKey>) {
+    let keys = cluster.orphans.keys().copied().filter(|key| key.node == id);
+    keys.partition(|key| {
+        cluster.orphans.get(key).is_some_and(|it| orphan_is_elsewhere(cluster, it))
+    })
 }
 
 /// Returns why the other nodes cannot continue without a node.
