@@ -54,8 +54,8 @@ fn idle_orphan(cluster: &Cluster, key: OrphanKey) -> Result<&Orphan, Refusal> {
     }
 }
 
-/// Checks that the node of an orphan runs grains.
-fn runs_grains(cluster: &Cluster, node: NodeId) -> Result<(), Refusal> {
+/// Checks that a node runs grains.
+pub(super) fn runs_grains(cluster: &Cluster, node: NodeId) -> Result<(), Refusal> {
     let node = cluster.nodes.get(&node).ok_or_else(|| Refusal::no_node(node))?;
     match node.role {
         NodeRole::Data => Ok(()),

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use scrap_schema::codes::{EventCode, Values};
 use scrap_schema::command::AssignCause;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
-use scrap_schema::node::NodeRole;
 use scrap_schema::operation::{OperationState, Phase, Work};
 use scrap_schema::snapshot::{Guid, Snapshot};
 
@@ -60,13 +59,10 @@ fn assign_one(
     cause: &AssignCause,
 ) -> Result<Outcome, Refusal> {
     let grain = change.grain_in_epoch(id, epoch)?;
-    let target = change.node(to)?;
-    if target.role != NodeRole::Data {
-        return Err(Refusal::node_unfit(&target.name, "does not run grains"));
-    }
+    orphans::runs_grains(change.cluster, to)?;
     // The node may have gone offline since the decision. This does not matter for the first placement, which only
     // determines where the grain will start.
-    if *cause != AssignCause::Place && !target.liveness.is_online() {
+    if *cause != AssignCause::Place && !change.cluster.is_online(to) {
         return Err(Refusal::out_of_date("the node is not online any more"));
     }
     match cause {

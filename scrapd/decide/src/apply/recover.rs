@@ -37,9 +37,7 @@ pub(super) fn apply(
         return Err(Refusal::out_of_date(format!("the cluster is already at generation {held}")));
     }
     end_operations(change, &name.to_string())?;
-    if let Some(identity) = change.cluster.identity.as_mut() {
-        identity.generation = generation;
-    }
+    change.identity_mut()?.generation = generation;
     change.mark_leases_changed();
     change.node_mut(node)?.generation = generation;
     let left = fence_stale_nodes(change)?;

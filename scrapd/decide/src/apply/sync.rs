@@ -138,10 +138,8 @@ fn check_writer(
 /// Returns why no node can hold the packets of a grain.
 fn why_unsupported(cluster: &Cluster, spec: &GrainSpec) -> Option<&'static str> {
     let is_for_jails = |template: &Name| {
-        let mut all = cluster.templates.values();
-        all.any(|it| {
-            it.name == *template && Some(it.os.as_str()) == RuntimeKind::Jail.runs_systems_of()
-        })
+        let template = cluster.template_named(template);
+        template.is_some_and(|it| Some(it.os.as_str()) == RuntimeKind::Jail.runs_systems_of())
     };
     match &spec.workload {
         Workload::Process { .. } => {

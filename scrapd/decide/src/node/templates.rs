@@ -20,12 +20,12 @@ pub(super) fn decide(
         let context = host.templates.get(&id) == Some(&template.guid);
         match (context, template.holders.contains(&me)) {
             (true, false) => {
-                let command = Box::new(Command::TemplateReplicaAdded { template: id, node: me });
-                actions.push(HostAction::Report { command });
+                let command = Command::TemplateReplicaAdded { template: id, node: me };
+                actions.push(HostAction::report(command));
             }
             (false, true) => {
-                let command = Box::new(Command::TemplateReplicaRemoved { template: id, node: me });
-                actions.push(HostAction::Report { command });
+                let command = Command::TemplateReplicaRemoved { template: id, node: me };
+                actions.push(HostAction::report(command));
             }
             (true, true) => (),
             (false, false) if needs_template(me, cluster, id) && has_room(host) => {

@@ -7,7 +7,6 @@ use scrap_schema::api::{ApplyAction, ApplyResult, data_in_trash};
 use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::id::Name;
 use scrap_schema::spec::{FailoverMode, Policy};
-use scrap_schema::unit::Span;
 
 use super::copies::storing_nodes;
 use super::input::ViewInput;
@@ -103,8 +102,7 @@ fn low_loss_limit(before: &Cluster, name: &Name, policy: &Policy) -> Option<Stri
 /// Describes a policy whose downtime budget does not cover one automatic failover.
 fn slow_failover(before: &Cluster, name: &Name, policy: &Policy) -> Option<String> {
     let (budget, timing) = (policy.availability.as_ref()?.downtime, before.timing());
-    let fenced =
-        timing.suspect + Span::from_ms(timing.tick.ms().saturating_mul(timing.ticks.into()));
+    let fenced = timing.fenced_after();
     let takes = fenced.max(policy.failover.after);
     let is_automatic = policy.failover.mode == FailoverMode::Auto && policy.replicate.copies > 0;
     let other = if fenced < budget { ", or lower `failover.after`" } else { "" };

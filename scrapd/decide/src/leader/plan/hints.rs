@@ -82,16 +82,9 @@ fn member_hint(cluster: &Cluster, id: GrainId, reason: &BlockedReason) -> Option
 impl Blocked {
     /// Returns the options of the failover that an operator has requested for this grain.
     fn failover_options(&self, cluster: &Cluster) -> FailoverOptions {
-        match self.subject {
-            Subject::Grain(grain) => {
-                let grain = cluster.grains.get(&grain);
-                let work = grain.and_then(|grain| failover_of(cluster, grain));
-                work.map(FailoverOptions::with).unwrap_or_default()
-            }
-            Subject::Cluster | Subject::Node(_) | Subject::Operation(_) => {
-                FailoverOptions::default()
-            }
-        }
+        let Subject::Grain(grain) = self.subject else { return FailoverOptions::default() };
+        let work = cluster.grains.get(&grain).and_then(|grain| failover_of(cluster, grain));
+        work.map(FailoverOptions::with).unwrap_or_default()
     }
 
     /// Returns how a command names the subject.

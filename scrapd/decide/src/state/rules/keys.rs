@@ -14,10 +14,9 @@ pub const KEY_REPLACEMENT: &str = "scrapd recover --new-keys";
 #[must_use]
 pub fn data_only_on(cluster: &Cluster, node: NodeId, answering: &[NodeId]) -> Vec<String> {
     let grains = cluster.grains.values().filter_map(|grain| {
-        let (owner, name) = (grain.owner?, format!("{} {}", grain.noun(), grain.name));
+        let (owner, name) = (grain.owner?, grain.title());
         if owner == node {
-            let place = if grain.trashed_until.is_some() { ", which is in the trash" } else { "" };
-            return Some(format!("it owns {name}{place}"));
+            return Some(format!("it owns {}", grain.display_name()));
         }
         let is_needed = grain.receives(node) && !answering.contains(&owner);
         is_needed.then(|| {
