@@ -12,7 +12,7 @@ use super::operation_record::{begin, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
 use crate::state::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
-use crate::state::refusal::Refusal;
+use crate::state::refusal::{IS_DRAINED, Refusal};
 use crate::state::rules::{cancellable, is_free_to_move, is_undoing};
 
 mod allowed;
@@ -229,7 +229,7 @@ fn drain(change: &mut StateChange<'_>, id: OperationId, node: NodeId) -> Result<
     if let Some(operation) = before.drain {
         return Err(match change.cluster.running_operation(operation).is_some() {
             true => Refusal::busy("node", &name, operation),
-            false => Refusal::drained(name),
+            false => Refusal::node_unfit(name, IS_DRAINED),
         });
     }
     change.node_mut(node)?.drain = Some(id);

@@ -57,11 +57,11 @@ pub(super) fn create(
     change.cluster.tokens.insert(name.clone(), token);
     change.touch(Key::Token(name.clone()));
     let message = match (&grant.node, device) {
-        (Some(invited), _) => format!(
-            "{by} created an invitation for {}, valid until {}",
-            display_name(invited),
-            grant.until
-        ),
+        (Some(Invited { name, .. }), _) => {
+            let machine =
+                name.as_ref().map_or("a machine".to_owned(), |it| format!("machine {it}"));
+            format!("{by} created an invitation for {machine}, valid until {}", grant.until)
+        }
         (None, None) => format!("token {name} with role {} was created by {by}", grant.role),
         (None, Some(Device { name: device, .. })) => {
             format!("token {name} for {device} with role {} was created by {by}", grant.role)
@@ -118,13 +118,6 @@ pub(super) fn revoke_with_descendants(
         revoke(change, &descendant)?;
     }
     Ok(outcome)
-}
-
-fn display_name(invited: &Invited) -> String {
-    match &invited.name {
-        Some(name) => format!("machine {name}"),
-        None => "a machine".to_owned(),
-    }
 }
 
 pub(super) fn revoke(change: &mut StateChange<'_>, name: &Name) -> Result<Outcome, Refusal> {

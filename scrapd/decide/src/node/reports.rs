@@ -120,16 +120,14 @@ fn started_at(context: GrainContext<'_>, run: &RunFacts) -> Option<Timestamp> {
 
 fn release_report(context: GrainContext<'_>) -> Option<Command> {
     let Stage::Quiescing { operation, ordered, .. } = context.grain.stage else { return None };
-    let at_rest = context.is_at_rest();
-    let at_rest = at_rest || mutant::is(Mutant::ReleasesRunning);
+    let at_rest = context.is_at_rest() || mutant::is(Mutant::ReleasesRunning);
     if !at_rest || !context.holds_head() {
         return None;
     }
     let last = last_state(context, &Purpose::Final(operation))?.clone();
     let stopping = context.run.and_then(|run| run.stopping).unwrap_or(last.created);
     let (grain, epoch) = (context.grain.id, context.grain.epoch);
-    let quiesced = ordered;
-    Some(Command::GrainReleased { grain, epoch, operation, last, stopping, quiesced })
+    Some(Command::GrainReleased { grain, epoch, operation, last, stopping, quiesced: ordered })
 }
 
 /// Returns the snapshot that was taken for a request. An older one with the same name can be left from a request that a

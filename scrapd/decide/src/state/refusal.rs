@@ -155,11 +155,6 @@ impl Refusal {
         Self::not_found("node", name)
     }
 
-    /// Returns the refusal for a node that is drained already.
-    pub(crate) fn drained(node: impl ToString) -> Self {
-        Self::node_unfit(node, IS_DRAINED)
-    }
-
     /// Returns the refusal for a command that does not match the present state.
     pub(crate) fn out_of_date(why: impl Into<String>) -> Self {
         Self::OutOfDate { why: why.into() }
