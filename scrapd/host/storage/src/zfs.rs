@@ -274,6 +274,14 @@ impl ZfsBackend {
     }
 }
 
+/// Converts [`Cause::Missing`] to `None`.
+fn if_exists<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Cause::Missing) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 /// Removes the folder of a former mountpoint; some versions of ZFS remove it themselves. A folder that is not empty is
 /// not just a mountpoint, and stays.
 async fn remove_mountpoint(path: PathBuf) -> Result<()> {

@@ -14,7 +14,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::flow::ZfsStream;
-use super::{Result, output};
+use super::{Result, if_exists, output};
 use crate::datasets::Cause;
 
 /// Delay between two attempts while the pool or a dataset is busy.
@@ -180,6 +180,11 @@ impl ZfsCommand {
     /// Returns the value of one property.
     pub(super) async fn get(&self, property: &str, name: &str) -> Result<String> {
         Ok(self.zfs(&["get", "-Hp", "-o", "value", property, name]).await?.trim().to_owned())
+    }
+
+    /// Returns whether there is a dataset with this name.
+    pub(super) async fn exists(&self, name: &str) -> Result<bool> {
+        Ok(if_exists(self.zfs(&["list", "-H", "-o", "name", name]).await)?.is_some())
     }
 
     /// Lists a dataset and those directly below it, one name per line.

@@ -2,7 +2,7 @@
 //! create, except for snapshots of its temporary datasets, which contain no data of their own.
 
 use super::adopt::Adopted;
-use super::{Result, ZfsBackend, random};
+use super::{Result, ZfsBackend, if_exists, random};
 use crate::datasets::{Cause, DatasetId};
 
 /// Maximum number of dependents. SCRAP never creates more.
@@ -66,11 +66,7 @@ impl ZfsBackend {
     /// they keep the snapshots that they need. If it has snapshots or child datasets that SCRAP did not create, it
     /// stays in `trash`.
     pub(super) async fn remove_named(&self, name: &str) -> Result<()> {
-        let snaps = match self.snapshots_of(name).await {
-            Ok(snaps) => snaps,
-            Err(Cause::Missing) => return Ok(()),
-            Err(cause) => return Err(cause),
-        };
+        let Some(snaps) = if_exists(self.snapshots_of(name).await)? else { return Ok(()) };
         self.release_before_destroy(&snaps.permanent.iter().collect::<Vec<_>>()).await?;
         for _ in 0..DEPENDENTS_MAX {
             let dependents = self.dependents(name).await?;

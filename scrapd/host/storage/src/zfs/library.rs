@@ -6,7 +6,7 @@ use scrap_zfs::{ReceiveDestination, StreamRange, ZfsRequest};
 use super::command::ZfsCommand;
 use super::flow::ZfsStream;
 use super::names::POOL_TAG;
-use super::{Result, ZfsBackend};
+use super::{Result, ZfsBackend, if_exists};
 use crate::datasets::Cause;
 
 /// The commands with `scrap-zfs` in place of `zfs`, if it works here.
@@ -90,10 +90,7 @@ impl ZfsBackend {
     /// Destroys a bookmark. Ignores a missing one.
     pub(super) async fn destroy_bookmark(&self, bookmark: &str) -> Result<()> {
         let request = ZfsRequest::DestroyBookmark(bookmark.into());
-        match self.request(request, &["destroy", bookmark]).await {
-            Err(Cause::Missing) => Ok(()),
-            result => result,
-        }
+        if_exists(self.request(request, &["destroy", bookmark]).await).map(drop)
     }
 
     /// Releases SCRAP's `zfs hold` on a snapshot. Ignores a missing one.

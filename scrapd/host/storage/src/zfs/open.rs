@@ -6,7 +6,7 @@ use scrap_host_os::sys::files::ZFS_ACL_TYPE;
 use super::dataset::ZfsDataset;
 use super::names::PARENTS;
 use super::role::{INHERITED_IN_INCOMING, RECORD_MAX, STANDBY_PROPERTIES, UNSHARED, pairs};
-use super::{Result, ZfsBackend, blocking};
+use super::{Result, ZfsBackend, blocking, if_exists};
 use crate::datasets::system::make_dir;
 use crate::datasets::{Cause, DatasetId, DatasetRole};
 
@@ -93,11 +93,8 @@ impl ZfsBackend {
         self.tools.zpool(&["list", "-H", "-o", "name", self.names.pool()]).await?;
         // The root inherits the encryption of its parent.
         let (parent, _) = self.names.root().rsplit_once('/').unwrap_or((self.names.pool(), ""));
-        match self.check_key(parent).await {
-            // Without a parent, the next command fails, too.
-            Ok(_) | Err(Cause::Missing) => (),
-            Err(cause) => return Err(cause),
-        }
+        // Without a parent, the next command fails, too.
+        if_exists(self.check_key(parent).await)?;
         let mut properties = pairs(&[("canmount", "off"), ("mountpoint", "none")]);
         if self.capabilities.modern_properties {
             properties.extend(pairs(&[("compression", "lz4")]));

@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 
 use super::dataset::PoolSnapshot;
 use super::{Result, ZfsBackend, lock};
-use crate::datasets::Cause;
 
 /// Maps each dataset below the root to the full name of the snapshot that it is a clone of, or to `-`.
 pub(super) type Origins = BTreeMap<String, String>;
@@ -101,22 +100,15 @@ impl ZfsBackend {
     /// Returns true if there is a dataset with this name. Only for names that SCRAP alone creates.
     pub(super) async fn dataset_exists(&self, name: &str) -> Result<bool> {
         let topology_version = self.tools.topology_version();
-        if self
-            .origin_cache
-            .with(topology_version, |cached| cached.absent.contains(name))
-            .unwrap_or(false)
-        {
+        let absent = self.origin_cache.with(topology_version, |it| it.absent.contains(name));
+        if absent == Some(true) {
             return Ok(false);
         }
-        match self.tools.zfs(&["list", "-H", "-o", "name", name]).await {
-            Ok(_) => Ok(true),
-            Err(Cause::Missing) => {
-                self.origin_cache
-                    .with(topology_version, |cached| cached.absent.insert(name.to_owned()));
-                Ok(false)
-            }
-            Err(cause) => Err(cause),
+        let exists = self.tools.exists(name).await?;
+        if !exists {
+            self.origin_cache.with(topology_version, |it| it.absent.insert(name.to_owned()));
         }
+        Ok(exists)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::dataset::{PoolSnapshot, PoolSnapshots, ZfsDataset, clones, snapshots};
 use super::origin_cache::Origins;
 use super::output::{self, PropertyTable, PropertyValue};
-use super::{Result, ZfsBackend};
+use super::{Result, ZfsBackend, if_exists};
 use crate::datasets::{Cause, Dataset, DatasetId};
 
 /// Properties that are read for every snapshot.
@@ -37,13 +37,10 @@ impl ZfsBackend {
     }
 
     pub(super) async fn find_named(&self, id: DatasetId, name: &str) -> Result<Option<ZfsDataset>> {
-        let (properties, snaps) = match self.properties_and_snapshots(name).await {
-            Ok(both) => both,
-            Err(Cause::Missing) => {
-                self.check_root_exists().await?;
-                return Ok(None);
-            }
-            Err(cause) => return Err(cause),
+        let Some((properties, snaps)) = if_exists(self.properties_and_snapshots(name).await)?
+        else {
+            self.check_root_exists().await?;
+            return Ok(None);
         };
         let mut found =
             ZfsDataset { id, name: name.to_owned(), properties, before: Vec::new(), snaps };

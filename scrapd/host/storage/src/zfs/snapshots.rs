@@ -10,7 +10,7 @@ use scrap_zfs::ZfsRequest;
 
 use super::dataset::{PoolSnapshot, ZfsDataset};
 use super::names::{self, CREATED};
-use super::{DatasetLockGuard, Result, ZfsBackend, output};
+use super::{DatasetLockGuard, Result, ZfsBackend, if_exists, output};
 use crate::datasets::{
     self, CLONE_TAG, Cause, Dataset, DatasetError, DatasetId, DatasetRole, Frozen, ORIGIN_TAG,
     check,
@@ -309,10 +309,8 @@ impl ZfsBackend {
         for some in full.chunks(at_once) {
             let names: Vec<String> = some.iter().map(short).collect();
             let target = format!("{dataset}@{}", names.join(","));
-            match self.request(ZfsRequest::Destroy(some.to_vec()), &["destroy", &target]).await {
-                Ok(()) | Err(Cause::Missing) => (),
-                Err(cause) => return Err(cause),
-            }
+            let request = ZfsRequest::Destroy(some.to_vec());
+            if_exists(self.request(request, &["destroy", &target]).await)?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::command::ZfsCommand;
-use super::{Result, ZfsDatasets};
+use super::{Result, ZfsDatasets, if_exists};
 use crate::datasets::Cause;
 
 pub use transfer::{Destination, Sent};
@@ -148,9 +148,6 @@ impl ZfsStore {
 
     /// Destroys a snapshot, or a dataset without snapshots. Ignores a missing one.
     pub async fn destroy(&self, name: &str) -> Result<()> {
-        match self.tools.zfs(&["destroy", &self.below(name)]).await {
-            Ok(_) | Err(Cause::Missing) => Ok(()),
-            Err(cause) => Err(cause),
-        }
+        if_exists(self.tools.zfs(&["destroy", &self.below(name)]).await).map(drop)
     }
 }

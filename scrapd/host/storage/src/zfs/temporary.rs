@@ -4,8 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::command::ZfsCommand;
-use super::{Result, ZfsDatasets, remove_mountpoint};
-use crate::datasets::Cause;
+use super::{Result, ZfsDatasets, if_exists, remove_mountpoint};
 
 /// Properties of a temporary dataset. It contains files of a grain, which must not gain any rights on this machine.
 pub(super) const RESTRICTED: [&str; 4] =
@@ -24,10 +23,8 @@ impl TemporaryDataset {
     }
 
     pub async fn destroy(self) -> Result<()> {
-        match self.tools.zfs(&["destroy", "-r", &self.name]).await {
-            Ok(_) | Err(Cause::Missing) => remove_mountpoint(self.path).await,
-            Err(cause) => Err(cause),
-        }
+        if_exists(self.tools.zfs(&["destroy", "-r", &self.name]).await)?;
+        remove_mountpoint(self.path).await
     }
 }
 

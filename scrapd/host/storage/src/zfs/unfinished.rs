@@ -2,7 +2,7 @@
 
 use super::dataset::{TOKEN, ZfsDataset};
 use super::receive::READY;
-use super::{Result, ZfsBackend};
+use super::{Result, ZfsBackend, if_exists};
 use crate::datasets::{Cause, DatasetId};
 
 impl ZfsBackend {
@@ -63,11 +63,8 @@ impl ZfsBackend {
 
     /// Returns a property of a dataset; `None`: the property has no value, or the dataset does not exist.
     async fn read_property(&self, property: &str, name: &str) -> Result<Option<String>> {
-        match self.tools.get(property, name).await {
-            // `zfs get` prints `-` for a property without a value.
-            Ok(value) => Ok(Some(value).filter(|value| !matches!(value.as_str(), "" | "-"))),
-            Err(Cause::Missing) => Ok(None),
-            Err(cause) => Err(cause),
-        }
+        let value = if_exists(self.tools.get(property, name).await)?;
+        // `zfs get` prints `-` for a property without a value.
+        Ok(value.filter(|value| !matches!(value.as_str(), "" | "-")))
     }
 }

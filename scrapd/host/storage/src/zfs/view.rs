@@ -9,7 +9,7 @@ use super::dataset::ZfsDataset;
 use super::names::{TEMPORARY, VIEW_OF};
 use super::role::{STANDBY_PROPERTIES, pairs};
 use super::{Result, ZfsBackend, remove_mountpoint};
-use crate::datasets::{Cause, DatasetId};
+use crate::datasets::DatasetId;
 
 /// Suffix of the temporary snapshot for the view of a head.
 const HEAD: &str = "view";
@@ -24,13 +24,9 @@ impl ZfsBackend {
         };
         let state_name = guid.map_or("head".to_owned(), |guid| guid.to_string());
         let (name, path) = self.names.view(id, &state_name);
-        match self.tools.zfs(&["list", "-H", "-o", "name", &name]).await {
-            Ok(_) => (),
-            Err(Cause::Missing) => {
-                let full = self.snapshot_for_view(&found, guid).await?;
-                self.make_view(id, &full, &name, &path).await?;
-            }
-            Err(cause) => return Err(cause),
+        if !self.tools.exists(&name).await? {
+            let full = self.snapshot_for_view(&found, guid).await?;
+            self.make_view(id, &full, &name, &path).await?;
         }
         self.mount(&name).await?;
         Ok(path)
