@@ -5,6 +5,7 @@ use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Bytes;
 
+use super::command::owned;
 use super::dataset::{PoolSnapshot, ZfsDataset};
 use super::flow::relay;
 use super::names::{CREATED, ORIGIN};
@@ -72,18 +73,12 @@ impl ZfsBackend {
         });
         let incoming = self.names.incoming(id);
         let full = format!("{incoming}@{}", snap.snapshot.name);
-        let mut send = vec!["send".to_owned()];
-        if self.capabilities.compressed {
-            send.extend(["-L", "-c"].map(str::to_owned));
+        let origin = shared.map(|origin| origin.full.as_str());
+        let send = owned(&self.send_arguments(origin, &snap.full));
+        let mut receive = owned(&["receive", "-u"]);
+        if let Some(origin) = origin.filter(|_| self.capabilities.receive_properties) {
+            receive.extend(["-o".to_owned(), format!("origin={origin}")]);
         }
-        let mut receive = vec!["receive".to_owned(), "-u".to_owned()];
-        if let Some(origin) = shared {
-            send.extend(["-i".to_owned(), origin.full.clone()]);
-            if self.capabilities.receive_properties {
-                receive.extend(["-o".to_owned(), format!("origin={}", origin.full)]);
-            }
-        }
-        send.push(snap.full.clone());
         receive.push(full.clone());
         let _topology_change = self.tools.begin_topology_change();
         self.pipe_stream(&send, &receive).await?;

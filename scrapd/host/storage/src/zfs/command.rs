@@ -62,7 +62,7 @@ fn command_text(program: &OsStr, arguments: &[String]) -> String {
     format!("{} {}", program.to_string_lossy(), arguments.join(" "))
 }
 
-fn owned(arguments: &[impl AsRef<str>]) -> Vec<String> {
+pub(super) fn owned(arguments: &[impl AsRef<str>]) -> Vec<String> {
     arguments.iter().map(|text| text.as_ref().to_owned()).collect()
 }
 

@@ -6,6 +6,7 @@ use scrap_schema::snapshot::Guid;
 use scrap_zfs::{StreamRange, ZfsRequest};
 use tokio::io::AsyncWrite;
 
+use super::command::owned;
 use super::dataset::ZfsDataset;
 use super::flow::ZfsStream;
 use super::stream::features::{self, Compatibility};
@@ -92,6 +93,16 @@ async fn read_piece(stream: &mut ZfsStream, buffer: &mut Vec<u8>) -> Result<()> 
 }
 
 impl ZfsBackend {
+    /// Returns the command that generates a stream, from the full names of its base and its snapshot.
+    pub(super) fn send_arguments<'a>(&self, from: Option<&'a str>, to: &'a str) -> Vec<&'a str> {
+        let mut arguments = vec!["send"];
+        if self.capabilities.compressed {
+            arguments.extend(["-L", COMPRESSED]);
+        }
+        arguments.extend(from.into_iter().flat_map(|from| ["-i", from]).chain([to]));
+        arguments
+    }
+
     /// Plans a stream by the snapshots that exist now.
     fn plan(&self, found: &ZfsDataset, from: Option<Guid>, to: Guid) -> Result<ZfsSendPlan> {
         let to = found.find_snapshot(to)?;
@@ -109,16 +120,9 @@ impl ZfsBackend {
         let from = from.map(|from| found.base(from)).transpose()?;
         let dataset = |full: &str| full.split(['@', '#']).next().unwrap_or_default().to_owned();
         let clone = from.is_some_and(|from| dataset(&from.full) != dataset(&to.full));
-        let mut arguments = vec!["send".to_owned()];
-        if self.capabilities.compressed {
-            arguments.extend(["-L", COMPRESSED].map(str::to_owned));
-        }
-        if let Some(from) = from {
-            arguments.extend(["-i".to_owned(), from.full.clone()]);
-        }
-        arguments.push(to.full.clone());
-        let (begin, end) = (from.map(|from| from.full.clone()), to.full.clone());
-        let ends = StreamRange { from: begin, to: end, token: None };
+        let begin = from.map(|from| from.full.as_str());
+        let arguments = owned(&self.send_arguments(begin, &to.full));
+        let ends = StreamRange { from: begin.map(str::to_owned), to: to.full.clone(), token: None };
         let from = from.map(|from| from.snapshot.guid);
         let header = ZfsStreamHeader { from, snapshot: to.snapshot.clone(), clone, rest: false };
         Ok(ZfsSendPlan { arguments, ends, header })

@@ -105,10 +105,7 @@ impl ZfsStore {
         chain: &str,
         to: &Destination,
     ) -> Result<(String, Bytes)> {
-        let local = &self.local.inner;
-        let mut send = vec!["send"];
-        send.extend(["-L", "-c"].into_iter().filter(|_| local.capabilities.compressed));
-        send.extend(base.into_iter().flat_map(|base| ["-i", base]).chain([snapshot]));
+        let send = self.local.inner.send_arguments(base, snapshot);
         self.receive(&send, chain, base.is_none(), to).await
     }
 
