@@ -210,7 +210,7 @@ pub(super) async fn read(
         let result = match (rest, datasets, receiver) {
             (Some(token), ..) => datasets.resume_send(id, &token, to, &mut pipe).await,
             (None, AnyDatasets::Zfs(zfs), Some(receiver)) => {
-                zfs.of(id)?.send_to_pool(id, (from, to), &receiver, &mut pipe).await
+                zfs.of(id)?.send_to_pool(id, (from, to), Some(&receiver), &mut pipe).await
             }
             (None, ..) => datasets.send(id, from, to, &mut pipe).await,
         };

@@ -230,7 +230,7 @@ impl Datasets for ZfsDatasets {
         to: Guid,
         out: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> Result<u64> {
-        self.send_stream(id, (from, to), None, out).await
+        self.send_to_pool(id, (from, to), None, out).await
     }
 
     async fn estimate(&self, id: DatasetId, from: Option<Guid>, to: Guid) -> Result<u64> {

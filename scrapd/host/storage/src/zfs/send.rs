@@ -32,23 +32,12 @@ impl ZfsDatasets {
         features::parse_pool(&out.ok()?)
     }
 
-    /// Works like `Datasets::send`, for a pool with these [`Self::stream_features`].
+    /// Works like `Datasets::send`, for a pool with these [`Self::stream_features`], if they are known.
     ///
     /// # Errors
     /// Also returns [`Cause::Io`] with [`std::io::ErrorKind::Unsupported`] if that pool cannot store the snapshot. Then
     /// nothing was written.
     pub async fn send_to_pool(
-        &self,
-        id: DatasetId,
-        (from, to): (Option<Guid>, Guid),
-        receiver: &BTreeSet<String>,
-        out: &mut (dyn AsyncWrite + Send + Unpin),
-    ) -> datasets::Result<u64> {
-        self.send_stream(id, (from, to), Some(receiver), out).await
-    }
-
-    /// See `Datasets::send`. `receiver` contains the features of the receiving pool, if they are known.
-    pub(super) async fn send_stream(
         &self,
         id: DatasetId,
         (from, to): (Option<Guid>, Guid),
