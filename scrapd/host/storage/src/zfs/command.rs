@@ -66,6 +66,12 @@ pub(super) fn owned(arguments: &[impl AsRef<str>]) -> Vec<String> {
     arguments.iter().map(|text| text.as_ref().to_owned()).collect()
 }
 
+/// Returns the arguments that create a dataset.
+pub(super) fn creation<'a>(properties: &[&'a str], name: &'a str) -> Vec<&'a str> {
+    let options = properties.iter().flat_map(|property| ["-o", *property]);
+    ["create"].into_iter().chain(options).chain([name]).collect()
+}
+
 /// Quotes an argument for the shell that sshd starts. ssh has no other way to pass arguments.
 fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))

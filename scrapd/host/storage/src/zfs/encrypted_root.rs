@@ -7,7 +7,7 @@ use std::path::Path;
 use scrap_host_os::sys::files::ZFS_ACL_TYPE;
 use scrap_schema::node::{PlainData, PlainKind};
 
-use super::command::ZfsCommand;
+use super::command::{ZfsCommand, creation};
 use super::names::POOL_TAG;
 use super::output::{self, PropertyValue};
 use super::probe::Capabilities;
@@ -221,12 +221,6 @@ impl EncryptedRoot {
         let list = ["list", "-H", "-r", "-t", "filesystem", "-o", "name,encryptionroot", parent];
         Ok(find_plain(&self.tools.zfs(&list).await?, &self.name))
     }
-}
-
-/// Returns the arguments that create a dataset.
-fn creation<'a>(properties: &[&'a str], name: &'a str) -> Vec<&'a str> {
-    let options = properties.iter().flat_map(|property| ["-o", *property]);
-    ["create"].into_iter().chain(options).chain([name]).collect()
 }
 
 /// Parses a listing of names and encryption roots. Leaves out the children of a plain dataset.

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::command::ZfsCommand;
+use super::command::{ZfsCommand, creation};
 use super::{Result, ZfsDatasets, if_exists, remove_mountpoint};
 
 /// Properties of a temporary dataset. It contains files of a grain, which must not gain any rights on this machine.
@@ -40,11 +40,9 @@ impl ZfsDatasets {
     pub async fn create_temporary(&self, name: &str) -> Result<TemporaryDataset> {
         let dataset = self.temporary(name);
         let mountpoint = format!("mountpoint={}", dataset.path.display());
-        let properties = RESTRICTED.into_iter().chain(["readonly=off", &mountpoint]);
-        let options = properties.flat_map(|property| ["-o", property]);
-        let arguments: Vec<&str> =
-            ["create"].into_iter().chain(options).chain([&*dataset.name]).collect();
-        dataset.tools.zfs(&arguments).await?;
+        let properties =
+            Vec::from_iter(RESTRICTED.into_iter().chain(["readonly=off", &mountpoint]));
+        dataset.tools.zfs(&creation(&properties, &dataset.name)).await?;
         self.inner.mount(&dataset.name).await?;
         Ok(dataset)
     }
