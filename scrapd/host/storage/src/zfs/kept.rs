@@ -14,22 +14,17 @@ use crate::datasets::Cause;
 pub(super) struct KeptDatasets(Mutex<BTreeMap<String, String>>);
 
 impl KeptDatasets {
-    fn with<R>(&self, work: impl FnOnce(&mut BTreeMap<String, String>) -> R) -> R {
-        work(&mut lock(&self.0))
-    }
-
     /// Returns what the operator has to do about these datasets; `None` if there are none.
     pub(super) fn problem(&self) -> Option<String> {
-        self.with(|kept| {
-            let (dataset, reason) = kept.first_key_value()?;
-            let more = match kept.len() {
-                1 => String::new(),
-                count => format!(" (the same applies to {} more)", count - 1),
-            };
-            Some(format!(
-                "removed data still takes space in {dataset}, because SCRAP did not create {reason}: if it is not needed any more, run `zfs destroy -r {dataset}`{more}"
-            ))
-        })
+        let kept = lock(&self.0);
+        let (dataset, reason) = kept.first_key_value()?;
+        let more = match kept.len() {
+            1 => String::new(),
+            count => format!(" (the same applies to {} more)", count - 1),
+        };
+        Some(format!(
+            "removed data still takes space in {dataset}, because SCRAP did not create {reason}: if it is not needed any more, run `zfs destroy -r {dataset}`{more}"
+        ))
     }
 }
 
@@ -40,8 +35,7 @@ impl ZfsBackend {
         let mut closed = pairs(&STANDBY_PROPERTIES);
         closed.extend(pairs(&[("reservation", "none")]));
         self.set(name, &closed).await?;
-        let is_new =
-            self.kept.with(|kept| kept.insert(name.to_owned(), reason.to_owned()).is_none());
+        let is_new = lock(&self.kept.0).insert(name.to_owned(), reason.to_owned()).is_none();
         if is_new {
             tracing::warn!(
                 dataset = name,
@@ -66,7 +60,7 @@ impl ZfsBackend {
     /// Removes the kept datasets whose snapshots and child datasets were removed by the programs or operators that had
     /// created them.
     pub(super) async fn remove_released_datasets(&self) {
-        let names: Vec<String> = self.kept.with(|kept| kept.keys().cloned().collect());
+        let names: Vec<String> = lock(&self.kept.0).keys().cloned().collect();
         for name in names {
             match self.has_foreign_data(&name).await {
                 Ok(true) => continue,
@@ -76,7 +70,7 @@ impl ZfsBackend {
                     continue;
                 }
             }
-            self.kept.with(|kept| kept.remove(&name));
+            lock(&self.kept.0).remove(&name);
             if let Err(cause) = self.remove_named(&name).await {
                 tracing::warn!(dataset = name, %cause, "cannot destroy a removed dataset");
             }
@@ -98,7 +92,7 @@ mod tests {
         let kept = KeptDatasets::default();
         assert_eq!(kept.problem(), None);
         let add = |dataset: &str, reason: &str| {
-            kept.with(|kept| kept.insert(dataset.to_owned(), reason.to_owned()));
+            lock(&kept.0).insert(dataset.to_owned(), reason.to_owned());
         };
         add("t/trash/a", "its snapshot t/trash/a@daily");
         let one = kept.problem().unwrap();
