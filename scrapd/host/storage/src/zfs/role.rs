@@ -101,14 +101,14 @@ pub(super) async fn is_mountpoint(path: &Path) -> bool {
 
 impl ZfsBackend {
     /// Returns the properties of a dataset that a grain runs on, or that a template is unpacked into.
-    pub(super) fn writable_properties(&self, id: DatasetId) -> Vec<(String, String)> {
+    pub(super) fn writable_properties(&self, id: DatasetId, setuid: &str) -> Vec<(String, String)> {
         let mountpoint = self.names.mountpoint(id).display().to_string();
         pairs(&[
             ("readonly", "off"),
             ("canmount", "noauto"),
             ("mountpoint", &mountpoint),
             ("exec", "on"),
-            ("setuid", "on"),
+            ("setuid", setuid),
             ("devices", "off"),
             UNSHARED[0],
             UNSHARED[1],
@@ -122,7 +122,7 @@ impl ZfsBackend {
         epoch: Epoch,
         options: DatasetOptions,
     ) -> Result<Vec<(String, String)>> {
-        let mut properties = self.writable_properties(id);
+        let mut properties = self.writable_properties(id, "on");
         properties.retain(|(name, _)| name != "setuid" || !options.is_shared);
         properties.extend(option_properties(options)?);
         properties.extend(role_properties(DatasetRole::Owner, epoch));
@@ -131,13 +131,8 @@ impl ZfsBackend {
 
     /// Returns the writable properties of an existing dataset, which can be that of a volume.
     fn head_properties(&self, found: &ZfsDataset) -> Vec<(String, String)> {
-        let mut all = self.writable_properties(found.id);
-        for (_, value) in
-            all.iter_mut().filter(|(name, _)| name == "setuid" && found.value(SHARED).is_some())
-        {
-            "off".clone_into(value);
-        }
-        all
+        let setuid = if found.value(SHARED).is_some() { "off" } else { "on" };
+        self.writable_properties(found.id, setuid)
     }
 
     /// Sets the properties that have another value, or would have one after the dataset has left `incoming`.

@@ -21,7 +21,7 @@ impl ZfsBackend {
             }
             self.remove(id).await?;
         }
-        let mut properties = self.writable_properties(id);
+        let mut properties = self.writable_properties(id, "on");
         properties.extend(option_properties(DatasetOptions::default())?);
         properties.extend(role_properties(DatasetRole::Template, Epoch(0)));
         self.create_in_place(&["create"], &properties, id).await?;
