@@ -45,13 +45,9 @@ impl RelPath {
         if self.0.is_empty() {
             return None;
         }
-        match self.0.iter().rposition(|byte| *byte == b'/') {
-            Some(at) => {
-                let (parent, name) = self.0.split_at(at);
-                Some((Self(parent.to_vec()), name.get(1..).unwrap_or_default()))
-            }
-            None => Some((Self::ROOT, &self.0)),
-        }
+        let mut parts = self.0.rsplitn(2, |byte| *byte == b'/');
+        let name = parts.next()?;
+        Some((Self(parts.next().unwrap_or_default().to_vec()), name))
     }
 
     /// Returns the components, from the head down.

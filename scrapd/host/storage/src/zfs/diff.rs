@@ -105,16 +105,8 @@ fn unescape(shown: &str) -> Vec<u8> {
         let value = digits
             .and_then(|digits| std::str::from_utf8(digits).ok())
             .and_then(|digits| u8::from_str_radix(digits, 8).ok());
-        match value {
-            Some(value) => {
-                plain.push(value);
-                at += 5;
-            }
-            None => {
-                plain.push(*byte);
-                at += 1;
-            }
-        }
+        plain.push(value.unwrap_or(*byte));
+        at += if value.is_some() { 5 } else { 1 };
     }
     plain
 }

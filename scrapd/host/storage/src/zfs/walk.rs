@@ -51,13 +51,9 @@ pub(super) type Visitor<'a> =
 
 /// Splits a path into its folder and its name there.
 pub(super) fn split(rel: &[u8]) -> (&[u8], &[u8]) {
-    match rel.iter().rposition(|byte| *byte == b'/') {
-        Some(slash) => {
-            let (dir, name) = rel.split_at(slash);
-            (dir, name.get(1..).unwrap_or_default())
-        }
-        None => (b"", rel),
-    }
+    let mut parts = rel.rsplitn(2, |byte| *byte == b'/');
+    let name = parts.next().unwrap_or_default();
+    (parts.next().unwrap_or_default(), name)
 }
 
 pub(super) fn kind(stat: &Stat) -> FileType {
