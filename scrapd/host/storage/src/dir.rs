@@ -224,8 +224,7 @@ impl DirBackend {
             }
             (DatasetRole::Standby, StoredRole::Owner) => {
                 if head::written(&folder, &meta, self.kept_attributes())?.bytes.0 > 0 {
-                    let newest = meta.newest();
-                    return Err(Cause::Diverged { newest, from: newest });
+                    return Err(Cause::changed_since(meta.newest()));
                 }
                 meta.epoch = epoch;
                 meta.role = StoredRole::Standby;

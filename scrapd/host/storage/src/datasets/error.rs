@@ -198,6 +198,11 @@ impl Cause {
         Self::Program { program: program.to_owned(), message }
     }
 
+    /// Returns the cause for a head that has writes after its newest snapshot.
+    pub(crate) fn changed_since(newest: Option<Guid>) -> Self {
+        Self::Diverged { newest, from: newest }
+    }
+
     /// Returns the cause for a stream that does not come from the backend of the receiver.
     pub(crate) fn other_backend(own: &str) -> Self {
         Self::BadStream(format!(

@@ -100,9 +100,8 @@ impl DirBackend {
         }
         if meta.line.last().is_some_and(|row| row.snapshot.name == request.name) {
             // An earlier call created this snapshot. Writes since then would be lost with the head.
-            let newest = meta.newest();
             let written = self.written(request.dataset())?.bytes.0 > 0;
-            return if written { Err(Cause::Diverged { newest, from: newest }) } else { Ok(id) };
+            return if written { Err(Cause::changed_since(meta.newest())) } else { Ok(id) };
         }
         let kept = self.kept_attributes();
         match (meta.role, meta.line.last().cloned()) {

@@ -175,8 +175,7 @@ pub(super) fn change_role(
         DatasetRole::Owner => stored.head = Some(stored.current_tree()),
         DatasetRole::Standby => {
             if stored.written().bytes.0 > 0 {
-                let newest = stored.newest();
-                return Err(Cause::Diverged { newest, from: newest });
+                return Err(Cause::changed_since(stored.newest()));
             }
             stored.head = None;
         }

@@ -120,8 +120,7 @@ impl ZfsBackend {
         let begun = found.newest().is_some_and(|snap| snap.snapshot.name == request.name);
         if begun && role == DatasetRole::Owner && self.increment_bound(&found).await? > 0 {
             // An earlier call created this snapshot. Writes since then would be lost with the head.
-            let newest = found.newest_guid();
-            return Err(Cause::Diverged { newest, from: newest });
+            return Err(Cause::changed_since(found.newest_guid()));
         }
         self.flush(&found).await?;
         self.unmount(&found.name).await?;

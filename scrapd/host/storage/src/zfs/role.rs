@@ -414,14 +414,10 @@ impl ZfsBackend {
     /// write any more and the last pages have reached the pool.
     async fn demote(&self, found: &ZfsDataset) -> Result<()> {
         self.unmount_views_of(found).await?;
-        let diverged = || {
-            let newest = found.newest_guid();
-            Cause::Diverged { newest, from: newest }
-        };
         // Without a snapshot, only the files show whether anything was written, and they are visible only while
         // mounted.
         if found.newest().is_none() && self.increment_bound(found).await? > 0 {
-            return Err(diverged());
+            return Err(Cause::changed_since(found.newest_guid()));
         }
         self.unmount(&found.name).await?;
         let changed = match found.newest() {
@@ -432,7 +428,7 @@ impl ZfsBackend {
             self.mount_head(found).await?;
         }
         if changed? > 0 {
-            return Err(diverged());
+            return Err(Cause::changed_since(found.newest_guid()));
         }
         self.enforce_standby_properties(found).await
     }
