@@ -443,11 +443,22 @@ pub trait Datasets: Send + Sync + 'static {
     /// Returns the space of the storage that holds the datasets.
     fn space(&self) -> impl Future<Output = Result<Space>> + Send;
 
-    /// Returns the health of the storage that holds the datasets.
-    fn health(&self) -> impl Future<Output = Result<PoolHealth>> + Send;
+    /// Returns the health of the storage that holds the datasets. Only ZFS can detect problems.
+    fn health(&self) -> impl Future<Output = Result<PoolHealth>> + Send {
+        std::future::ready(Ok(PoolHealth {
+            state: PoolState::Online,
+            errors: 0,
+            scrubbed: None,
+            busy: false,
+            resilvered_percent: None,
+            what: None,
+        }))
+    }
 
     /// Starts a scrub, which reads and verifies all data in the background. Does nothing if the last scrub ended after
     /// `before`, one is running, or the pool is younger than `before`. Returns whether it started one, which is never
     /// the case for a backend that cannot scrub.
-    fn scrub(&self, before: Timestamp) -> impl Future<Output = Result<bool>> + Send;
+    fn scrub(&self, _before: Timestamp) -> impl Future<Output = Result<bool>> + Send {
+        std::future::ready(Ok(false))
+    }
 }

@@ -19,8 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use crate::datasets::system::lock;
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Incoming,
-    ORIGIN_TAG, OtherDatasets, PoolHealth, PoolState, Result, Space, Written, check, template_name,
-    write_error,
+    ORIGIN_TAG, OtherDatasets, Result, Space, Written, check, template_name, write_error,
 };
 
 mod stored;
@@ -391,22 +390,6 @@ impl Datasets for MemDatasets {
 
     async fn space(&self) -> Result<Space> {
         Ok(lock(&self.state).space())
-    }
-
-    async fn health(&self) -> Result<PoolHealth> {
-        let (state, scrubbed) = (PoolState::Online, None);
-        Ok(PoolHealth {
-            state,
-            errors: 0,
-            scrubbed,
-            busy: false,
-            resilvered_percent: None,
-            what: None,
-        })
-    }
-
-    async fn scrub(&self, _before: Timestamp) -> Result<bool> {
-        Ok(false)
     }
 }
 

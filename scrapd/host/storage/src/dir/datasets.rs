@@ -18,8 +18,7 @@ use super::{DirBackend, DirDatasets, files, scan};
 use crate::datasets::system::{blocking, detached, task_error};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Incoming,
-    ORIGIN_TAG, OrphanRequest, PoolHealth, PoolState, Result, Space, Written, check,
-    invalid_stream, write_error,
+    ORIGIN_TAG, OrphanRequest, Result, Space, Written, check, invalid_stream, write_error,
 };
 
 /// Maximum number of stream pieces that wait between disk and network.
@@ -302,22 +301,6 @@ impl Datasets for DirDatasets {
         let inner = Arc::clone(&self.inner);
         let space = blocking(move || files::space(&inner.root)).await;
         space.map_err(DatasetError::of_storage("measure the file system"))
-    }
-
-    async fn health(&self) -> Result<PoolHealth> {
-        let (state, scrubbed) = (PoolState::Online, None);
-        Ok(PoolHealth {
-            state,
-            errors: 0,
-            scrubbed,
-            busy: false,
-            resilvered_percent: None,
-            what: None,
-        })
-    }
-
-    async fn scrub(&self, _before: Timestamp) -> Result<bool> {
-        Ok(false)
     }
 }
 
