@@ -281,7 +281,7 @@ async fn interrupted_stream_to_a_server_continues() {
     let before = traffic(&node);
     let backup = node.back_up().await.unwrap();
     assert!(traffic(&node) - before < 4 << 20);
-    assert!(node.datasets.holds(GRAIN).await.unwrap().is_empty());
+    assert!(node.datasets.get_existing(GRAIN.into()).await.unwrap().holds.is_empty());
     node.restore(&backup).await.unwrap();
 }
 

@@ -271,15 +271,6 @@ pub trait Datasets: Send + Sync + 'static {
     /// Releases a tag. Ignores a missing tag and [`ORIGIN_TAG`].
     fn release(&self, grain: GrainId, tag: &str) -> impl Future<Output = Result<()>> + Send;
 
-    /// Returns [`Dataset::holds`] of a grain.
-    fn holds(&self, grain: GrainId) -> impl Future<Output = Result<BTreeMap<String, Guid>>> + Send {
-        async move {
-            let id = DatasetId::Grain(grain);
-            let found = self.get(id).await?.ok_or(Cause::Missing);
-            found.map(|found| found.holds).map_err(DatasetError::of("list the holds of", id))
-        }
-    }
-
     /// Writes the stream of a snapshot: all data, or the changes since `from`. Returns its length in bytes. `from` may
     /// be one of [`Dataset::bookmarks`]. Returns [`Cause::Diverged`] if `from` does not come before `to`.
     fn send(

@@ -157,7 +157,7 @@ async fn snapshot_guids<D: Datasets>(datasets: &D, id: DatasetId) -> Vec<Guid> {
 
 /// Returns the holds of users, copies and the origin, without those of clones.
 pub(crate) async fn holds<D: Datasets>(datasets: &D, grain: GrainId) -> BTreeMap<String, Guid> {
-    let mut holds = datasets.holds(grain).await.unwrap();
+    let mut holds = datasets.get_existing(grain.into()).await.unwrap().holds;
     holds.retain(|tag, _| !tag.starts_with(CLONE_TAG));
     holds
 }
@@ -209,7 +209,7 @@ pub(crate) async fn new_backend_has_no_datasets<B: Bench>() {
     assert_cause!(d.prune(WEB, &[guid]).await, Cause::Missing);
     assert_cause!(d.hold(WEB, guid, "a").await, Cause::Missing);
     assert_cause!(d.release(WEB, "a").await, Cause::Missing);
-    assert_cause!(d.holds(WEB).await, Cause::Missing);
+    assert_cause!(d.get_existing(ID).await, Cause::Missing);
     assert_cause!(d.restore(WEB, guid).await, Cause::Missing);
     assert_cause!(
         d.clone_from(ID, guid, COPY, E1, DatasetOptions::default()).await,

@@ -77,7 +77,7 @@ async fn orphan_creation_continues_after_each_step() {
                 "{last_step:?}"
             );
             let holds = BTreeMap::from([("last:2".to_owned(), base)]);
-            assert_eq!(pool.holds(WEB).await.unwrap(), holds, "{last_step:?}");
+            assert_eq!(pool.get_existing(WEB.into()).await.unwrap().holds, holds, "{last_step:?}");
             let newest = orphan.snapshots.last().unwrap().guid;
             pool.clone_from(orphan.id, newest, GrainId(2), Epoch(1), DatasetOptions::default())
                 .await

@@ -44,7 +44,7 @@ fn name(seq: u64, purpose: Purpose) -> SnapshotName {
 }
 
 async fn holds(pool: &ZfsDatasets) -> BTreeMap<String, Guid> {
-    let mut holds = pool.holds(WEB).await.unwrap();
+    let mut holds = pool.get_existing(WEB.into()).await.unwrap().holds;
     holds.retain(|tag, _| !tag.starts_with(CLONE_TAG));
     holds
 }

@@ -80,10 +80,13 @@ pub(crate) async fn hold_tag_applies_to_one_snapshot<B: Bench>() {
     bench.reopen();
     let d = bench.datasets();
     let expected = BTreeMap::from([("t".to_owned(), two), ("u".to_owned(), one)]);
-    assert_eq!(d.holds(WEB).await.unwrap(), expected);
+    assert_eq!(d.get_existing(WEB.into()).await.unwrap().holds, expected);
     d.release(WEB, "u").await.unwrap();
     d.release(WEB, "never").await.unwrap();
-    assert_eq!(d.holds(WEB).await.unwrap(), BTreeMap::from([("t".to_owned(), two)]));
+    assert_eq!(
+        d.get_existing(WEB.into()).await.unwrap().holds,
+        BTreeMap::from([("t".to_owned(), two)])
+    );
 }
 
 pub(crate) async fn one_call_snapshots_several_grains<B: Bench>() {

@@ -97,7 +97,7 @@ async fn view_is_read_only() {
         let refused = fs::write(view.join("a"), b"x").unwrap_err();
         assert_eq!(refused.raw_os_error(), Some(rustix::io::Errno::ROFS.raw_os_error()));
     }
-    let holds = d.holds(WEB).await.unwrap();
+    let holds = d.get_existing(WEB.into()).await.unwrap().holds;
     assert!(holds.iter().any(|(tag, guid)| tag.starts_with("clone:views/") && *guid == one));
     bench.write(WEB, "a", b"two");
     assert!(
