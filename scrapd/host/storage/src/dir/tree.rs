@@ -92,6 +92,19 @@ impl DirTree {
         move |error| io_error(message, error)
     }
 
+    /// Returns the result of a call, or `None` if its entry has vanished.
+    fn unless_gone<T>(
+        &self,
+        result: rustix::io::Result<T>,
+        call: &str,
+        rel: &RelPath,
+    ) -> Result<Option<T>> {
+        match result {
+            Err(error) if is_gone(error) => Ok(None),
+            result => result.map(Some).map_err(|error| self.failed(call, rel)(error)),
+        }
+    }
+
     /// Opens a folder component by component, from the root down.
     fn dir(&self, rel: &RelPath) -> rustix::io::Result<OwnedFd> {
         let mut dir = openat(&self.root, c".", FOLDER, Mode::empty())?;
@@ -127,17 +140,9 @@ impl DirTree {
         all.insert(RelPath::ROOT, TreeEntry { stat, extended, kind: TreeEntryKind::Dir });
         let mut todo = vec![RelPath::ROOT];
         while let Some(rel) = todo.pop() {
-            let dir = match self.dir(&rel) {
-                Ok(dir) => dir,
-                Err(error) if is_gone(error) => continue,
-                Err(error) => return Err(self.failed("open", &rel)(error)),
-            };
+            let Some(dir) = self.unless_gone(self.dir(&rel), "open", &rel)? else { continue };
             for entry in Dir::read_from(&dir).map_err(self.failed("list", &rel))? {
-                let entry = match entry {
-                    Ok(entry) => entry,
-                    Err(error) if is_gone(error) => break,
-                    Err(error) => return Err(self.failed("list", &rel)(error)),
-                };
+                let Some(entry) = self.unless_gone(entry, "list", &rel)? else { break };
                 let name = entry.file_name().to_bytes();
                 if name == b"." || name == b".." {
                     continue;
@@ -167,11 +172,8 @@ impl DirTree {
         rel: &RelPath,
         kept: KeptAttributes,
     ) -> Result<Option<TreeEntry>> {
-        let stat = match statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
-            Ok(stat) => stat,
-            Err(error) if is_gone(error) => return Ok(None),
-            Err(error) => return Err(self.failed("stat", rel)(error)),
-        };
+        let stat = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW);
+        let Some(stat) = self.unless_gone(stat, "stat", rel)? else { return Ok(None) };
         let kind = match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => TreeEntryKind::Dir,
             FileType::RegularFile => TreeEntryKind::File,
@@ -193,18 +195,15 @@ impl DirTree {
             }
         };
         let extended = match kind {
-            TreeEntryKind::Symlink(_) => ExtendedAttributes::new(),
+            TreeEntryKind::Symlink(_) => Ok(ExtendedAttributes::new()),
             TreeEntryKind::Dir
             | TreeEntryKind::File
             | TreeEntryKind::HardLink(_)
             | TreeEntryKind::Fifo
-            | TreeEntryKind::Socket => match kept.read_extended(dir, name) {
-                Ok(extended) => extended,
-                Err(error) if is_gone(error) => return Ok(None),
-                Err(error) => return Err(self.failed("read the attributes of", rel)(error)),
-            },
+            | TreeEntryKind::Socket => kept.read_extended(dir, name),
         };
-        Ok(Some(TreeEntry { stat, extended, kind }))
+        let extended = self.unless_gone(extended, "read the attributes of", rel)?;
+        Ok(extended.map(|extended| TreeEntry { stat, extended, kind }))
     }
 
     /// Reads a file to its end in pieces. Returns its stat from before and after, or `None` if the file vanished.
@@ -215,12 +214,9 @@ impl DirTree {
     ) -> Result<Option<(Stat, Stat)>> {
         // Without NONBLOCK, opening a path that has become a FIFO would block forever.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = match self.with_parent(rel, |dir, name| openat(dir, name, flags, Mode::empty()))
-        {
-            Ok(file) => File::from(file),
-            Err(error) if is_gone(error) => return Ok(None),
-            Err(error) => return Err(self.failed("open", rel)(error)),
-        };
+        let file = self.with_parent(rel, |dir, name| openat(dir, name, flags, Mode::empty()));
+        let Some(file) = self.unless_gone(file, "open", rel)? else { return Ok(None) };
+        let file = File::from(file);
         let stat = || rustix::fs::fstat(&file).map_err(self.failed("stat", rel));
         let before = stat()?;
         if FileType::from_raw_mode(before.st_mode) != FileType::RegularFile {
