@@ -29,6 +29,7 @@ use scrap_schema::unit::Bytes;
 use serde::Deserialize;
 
 use crate::any::AnyDatasets;
+use crate::datasets::system::if_present;
 use crate::datasets::{self, DatasetId, Datasets as _};
 
 pub use changes::Selection;
@@ -234,14 +235,6 @@ impl FileTree {
 
     fn mounts(&self) -> Mounts {
         if self.packing == Packing::Live { Mounts::Cross } else { Mounts::Reject }
-    }
-}
-
-/// Returns `None` for an entry that does not exist. The program of a running grain can remove files at any time.
-fn if_present<T>(found: io::Result<T>) -> io::Result<Option<T>> {
-    match found {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        found => found.map(Some),
     }
 }
 

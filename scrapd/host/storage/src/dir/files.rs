@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::unit::Bytes;
 
-pub(super) use crate::datasets::system::{io_error, make_dir, path_error, random};
+pub(super) use crate::datasets::system::{if_present, io_error, make_dir, path_error, random};
 use crate::datasets::{Cause, Space};
 
 /// Result inside this backend. The caller adds the dataset to the error.
@@ -99,13 +99,9 @@ pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
 
 /// Lists the names in a folder, sorted. Returns no names if the folder does not exist.
 pub(super) fn names(path: &Path) -> Result<Vec<String>> {
-    let entries = match fs::read_dir(path) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(path_error("list", path)(error)),
-    };
+    let entries = if_present(fs::read_dir(path)).map_err(path_error("list", path))?;
     let mut names = Vec::new();
-    for entry in entries {
+    for entry in entries.into_iter().flatten() {
         let entry = entry.map_err(path_error("list", path))?;
         // This backend creates only UTF-8 names. Others are not its own and are skipped.
         if let Ok(name) = entry.file_name().into_string() {

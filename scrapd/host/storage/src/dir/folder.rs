@@ -2,15 +2,15 @@
 //! name are left over from unfinished work. Takes no locks.
 
 use std::collections::{BTreeMap, HashSet};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::files::{self, Result, damaged_file, io_error, path_error};
+use super::files::{self, Result, damaged_file, if_present, io_error, path_error};
 use super::index::Index;
 use super::manifest::{Hash, SnapshotManifest};
 use super::pack::{PackWriter, Packs};
@@ -173,11 +173,8 @@ impl Folder {
     /// Reads the metadata; `None` if the dataset does not exist.
     pub(super) fn meta(&self) -> Result<Option<Meta>> {
         let path = self.meta_path();
-        let bytes = match fs::read(&path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(path_error("read", &path)(error)),
-        };
+        let bytes = if_present(fs::read(&path)).map_err(path_error("read", &path))?;
+        let Some(bytes) = bytes else { return Ok(None) };
         let meta: Meta = serde_json::from_slice(&bytes)
             .map_err(|error| io_error(format!("cannot parse {}", path.display()), error))?;
         if meta.version == 1 {
