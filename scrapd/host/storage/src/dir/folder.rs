@@ -213,7 +213,7 @@ impl Folder {
     pub(super) fn scan_base(&self, meta: &Meta) -> Result<ScanBase> {
         let Some(row) = meta.line.last() else { return Ok(ScanBase::default()) };
         let index = Index::load(&self.index_path(), row.snapshot.guid);
-        Ok(ScanBase { manifest: Some(self.manifest(row)?), index })
+        Ok(ScanBase { entries: self.manifest(row)?.entries, index })
     }
 
     pub(super) fn packs(&self) -> Result<Packs> {

@@ -14,16 +14,14 @@ use scrap_host_os::clock;
 use super::attributes::{self, ExtendedAttributes};
 use super::files::Result;
 use super::index::{Index, IndexedStat};
-use super::manifest::{
-    CHUNK, Hash, ManifestEntry, ManifestEntryKind, SnapshotManifest, max_line_length,
-};
+use super::manifest::{CHUNK, Hash, ManifestEntry, ManifestEntryKind, max_line_length};
 use super::path::RelPath;
 use super::tree::{self, DirTree, TreeEntry, TreeEntryKind};
 
 /// Starting point of a scan: the newest snapshot and the stat index.
 #[derive(Default)]
 pub(super) struct ScanBase {
-    pub(super) manifest: Option<SnapshotManifest>,
+    pub(super) entries: BTreeMap<RelPath, ManifestEntry>,
     pub(super) index: Index,
 }
 
@@ -179,7 +177,7 @@ pub(super) fn scan(
         if matches!(found.kind, TreeEntryKind::File) {
             scanned.used = scanned.used.saturating_add(tree::used(&found.stat));
         }
-        let old = base.manifest.as_ref().and_then(|manifest| manifest.entries.get(&path));
+        let old = base.entries.get(&path);
         let indexed = base.index.stats.get(&path);
         let verdict =
             old.map_or(EntryComparison::Changed, |old| kept.compare_entry(&found, old, indexed));
@@ -288,8 +286,7 @@ pub(super) fn compare(head: &Path, base: &ScanBase, kept: KeptAttributes) -> Res
     let began = file_time();
     let mut tree = DirTree::open(head)?;
     let found = tree.walk(kept)?;
-    let empty = BTreeMap::new();
-    let old = base.manifest.as_ref().map_or(&empty, |manifest| &manifest.entries);
+    let old = &base.entries;
     let mut compared = ScanResult { bytes: 0, used: 0, index: None };
     let mut index = Index::default();
     for (path, present) in &found {
