@@ -9,7 +9,6 @@
 mod error;
 mod files;
 mod item;
-mod own_disk;
 mod pool;
 mod restic;
 mod scratch;
@@ -19,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use scrap_host_os::disks::backing::{Storage, of_path, of_pool};
 use scrap_host_storage::any::AnyDatasets;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::spec::TargetSpec;
@@ -76,9 +76,18 @@ impl BackupDirs {
         Self { datasets, ..self }
     }
 
-    /// Returns whether a directory shares a disk with the system, the data folder or the grains of the node.
+    /// Returns whether a directory is in memory, or shares a file system, a pool or a disk with the system, the data
+    /// folder or the grains of the node. What cannot be found out counts as separate.
     pub async fn is_on_own_disk(&self, directory: &str) -> bool {
-        own_disk::is_on_own_disk(directory, &self.cache, &self.datasets).await
+        let data = self.cache.ancestors().find(|path| path.exists()).unwrap_or(&self.cache);
+        let data = data.to_string_lossy();
+        let mut own = Storage::from(["tmpfs".to_owned()]);
+        own.extend(of_path("/").await);
+        own.extend(of_path(&data).await);
+        for dataset in &self.datasets {
+            own.extend(of_pool(dataset).await);
+        }
+        !of_path(directory).await.is_disjoint(&own)
     }
 
     /// Removes the keys that an earlier daemon has left.
