@@ -200,13 +200,11 @@ impl Restic {
             }
         };
         drop(entries);
-        let mut summary = None;
+        let mut summary: Option<Summary> = None;
         let features = self.offers(&["features"], STABLE_TREES).await.then_some(STABLE_TREES);
         let call = Call { folder: Some(folder), stdin, features, ..Call::of(&arguments) };
-        let warning = self
-            .program
-            .run(call, |line| summary = Summary::parse(line).or(summary.take()))
-            .await?;
+        let read = |line: &str| summary = serde_json::from_str(line).ok().or(summary.take());
+        let warning = self.program.run(call, read).await?;
         let summary = summary
             .ok_or_else(|| TargetErrorKind::Other.error("restic has reported no snapshot"))?;
         Ok(Saved {
@@ -284,9 +282,8 @@ impl Restic {
     ) -> Result<(Vec<FolderEntry>, bool)> {
         let (mut entries, mut more, mut is_folder) = (Vec::new(), false, path == "/");
         let read = |line: &str| {
-            let Some(entry) = Entry::parse(line).filter(|entry| entry.name != EMPTY) else {
-                return;
-            };
+            let entry = serde_json::from_str::<Entry>(line).ok();
+            let Some(entry) = entry.filter(|entry| entry.name != EMPTY) else { return };
             is_folder |= entry.path == path && entry.is_folder();
             if Path::new(&entry.path).parent() == Some(Path::new(path)) {
                 more = entries.len() >= limit;

@@ -97,12 +97,6 @@ pub(super) struct Summary {
     pub(super) data_added: u64,
 }
 
-impl Summary {
-    pub(super) fn parse(line: &str) -> Option<Self> {
-        serde_json::from_str(line).ok()
-    }
-}
-
 /// A line of `restic ls --json`.
 #[derive(Deserialize)]
 pub(super) struct Entry {
@@ -115,10 +109,6 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn parse(line: &str) -> Option<Self> {
-        serde_json::from_str(line).ok()
-    }
-
     pub(super) fn is_folder(&self) -> bool {
         self.r#type == "dir"
     }
