@@ -106,12 +106,8 @@ impl FenceProgram {
     /// Returns the standard input of the program. If a key occurs twice, the last line counts, so the lines of SCRAP
     /// come last.
     fn input(&self, action: Action) -> String {
-        let mut input = String::new();
-        for line in &self.lines {
-            input.push_str(line);
-            input.push('\n');
-        }
-        input + &format!("nodename={}\naction={}\n", self.node, action.name())
+        let settings: String = self.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
+        format!("{settings}nodename={}\naction={}\n", self.node, action.name())
     }
 }
 
