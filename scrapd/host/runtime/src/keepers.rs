@@ -16,8 +16,8 @@ use scrap_schema::id::GrainId;
 use thiserror::Error;
 
 use crate::keeper::lock;
-use crate::keeper::protocol::{self, InstanceRecord, KeeperRequest, KeeperState, KeeperStatus};
-use crate::{CauseResult, RuntimeCause, RuntimeError};
+use crate::keeper::protocol::{self, InstanceRecord, KeeperRequest, KeeperStatus};
+use crate::{CauseResult, InstanceState, RuntimeCause, RuntimeError};
 
 pub(crate) mod call;
 pub(crate) mod exec;
@@ -231,14 +231,14 @@ impl Keepers {
         if record.boot != self.boot {
             // The deadline refers to the boot clock, which has started again at zero.
             record.status.deadline = None;
-            if record.status.state != KeeperState::Stopped {
+            if record.status.state != InstanceState::Stopped {
                 record.status.last_exit = Some("the machine was restarted".to_owned());
-                record.status.state = KeeperState::Stopped;
+                record.status.state = InstanceState::Stopped;
             }
             return Ok(GrainRunState::Ended(record));
         }
         // The keeper writes this state only after it has verified it, and does nothing afterwards.
-        if record.status.state == KeeperState::Stopped {
+        if record.status.state == InstanceState::Stopped {
             return Ok(GrainRunState::Ended(record));
         }
         if record.keeper.is_alive() {
@@ -314,8 +314,8 @@ fn read_record(folder: &Path) -> CauseResult<StoredRecord> {
 
 fn state_after_keeper_exit(record: InstanceRecord) -> GrainRunState {
     match record.status.state {
-        KeeperState::Stopped => GrainRunState::Ended(record),
-        KeeperState::Running | KeeperState::BackingOff | KeeperState::Stopping => {
+        InstanceState::Stopped => GrainRunState::Ended(record),
+        InstanceState::Running | InstanceState::BackingOff | InstanceState::Stopping => {
             GrainRunState::KeeperDied(record)
         }
     }

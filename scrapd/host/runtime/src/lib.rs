@@ -20,6 +20,7 @@ use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::Limits;
 use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
+use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
 use crate::file_copy::FileCopy;
@@ -131,7 +132,10 @@ pub struct Listing {
 }
 
 /// State of an instance. In every state except `Stopped` there can be live processes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+///
+/// Keepers send and store these names, also those of other versions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum InstanceState {
     /// The program runs.
     Running,

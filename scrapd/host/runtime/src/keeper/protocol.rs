@@ -9,6 +9,7 @@ use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::time::BootTime;
 use serde::{Deserialize, Serialize};
 
+use crate::InstanceState;
 use scrap_host_os::processes::{ContainerScope, GrainProcesses, Process};
 
 /// Maximum length of a line.
@@ -130,20 +131,10 @@ pub(crate) enum KeeperRequest {
     Stop { grace_ms: u64 },
 }
 
-/// State of the keeper.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum KeeperState {
-    Running,
-    BackingOff,
-    Stopping,
-    Stopped,
-}
-
 /// Answer to every request except for [`KeeperRequest::Order`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct KeeperStatus {
-    pub(crate) state: KeeperState,
+    pub(crate) state: InstanceState,
     pub(crate) restarts: u32,
     /// Number of processes that the kernel has killed because of the memory limit.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -166,7 +157,7 @@ impl KeeperStatus {
     /// Returns the status at the start.
     pub(crate) fn started(deadline: Option<BootTime>) -> Self {
         Self {
-            state: KeeperState::Running,
+            state: InstanceState::Running,
             restarts: 0,
             oom_kills: 0,
             last_exit: None,

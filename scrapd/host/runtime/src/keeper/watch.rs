@@ -19,12 +19,11 @@ use scrap_schema::unit::Span;
 use super::control_socket::ControlClient;
 use super::disk::Disk;
 use super::lock::Lock;
-use super::protocol::{
-    self, Fsync, InstanceRecord, KeeperOrder, KeeperState, KeeperStatus, StartReply,
-};
+use super::protocol::{self, Fsync, InstanceRecord, KeeperOrder, KeeperStatus, StartReply};
 use super::shared_slot::KeeperSlot;
 use super::system::{ContainerState, HaltRequest};
 use super::{sigterm, spawn};
+use crate::InstanceState;
 
 /// Time after its start during which an init may not handle requests to halt yet.
 const INIT_STARTUP: Span = Span::from_secs(5);
@@ -320,13 +319,15 @@ impl Keeper {
         self.pause > PAUSE_FIRST && !has_recovered
     }
 
-    fn state(&self) -> KeeperState {
+    fn state(&self) -> InstanceState {
         match self.phase {
-            KeeperPhase::Running { .. } => KeeperState::Running,
+            KeeperPhase::Running { .. } => InstanceState::Running,
             KeeperPhase::BackingOff { .. }
-            | KeeperPhase::Terminating { then: NextPhase::Restart, .. } => KeeperState::BackingOff,
-            KeeperPhase::Terminating { then: NextPhase::End, .. } => KeeperState::Stopping,
-            KeeperPhase::Ended => KeeperState::Stopped,
+            | KeeperPhase::Terminating { then: NextPhase::Restart, .. } => {
+                InstanceState::BackingOff
+            }
+            KeeperPhase::Terminating { then: NextPhase::End, .. } => InstanceState::Stopping,
+            KeeperPhase::Ended => InstanceState::Stopped,
         }
     }
 

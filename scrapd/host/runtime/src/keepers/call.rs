@@ -13,8 +13,8 @@ use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::blocking_step;
-use crate::keeper::protocol::{self, Fsync, InstanceRecord, KeeperRequest, KeeperState, LINE_MAX};
-use crate::{RuntimeCause, StopOutcome};
+use crate::keeper::protocol::{self, Fsync, InstanceRecord, KeeperRequest, LINE_MAX};
+use crate::{InstanceState, RuntimeCause, StopOutcome};
 
 /// Timeout for the answer of a keeper. A working keeper answers immediately.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -90,7 +90,7 @@ pub(crate) async fn clean_up_dead_keeper(
 ) -> Result<InstanceRecord, RuntimeCause> {
     kill_remaining(&record).await?;
     let mut record = record;
-    record.status.state = KeeperState::Stopped;
+    record.status.state = InstanceState::Stopped;
     record.status.last_exit = Some(record.keeper_death_reason().to_owned());
     let (to, written) = (folder.to_owned(), record.clone());
     let what = format!("cannot write keeper.json in {}", folder.display());
@@ -142,7 +142,7 @@ pub(crate) async fn stop_instance(
     let noted = tokio::fs::read(protocol::record_path(folder)).await.ok();
     let noted: Option<InstanceRecord> = noted.and_then(|text| serde_json::from_slice(&text).ok());
     let killed = match noted {
-        Some(noted) if noted.status.state == KeeperState::Stopped => {
+        Some(noted) if noted.status.state == InstanceState::Stopped => {
             kill_remaining(&noted).await?;
             hangs || noted.status.killed
         }

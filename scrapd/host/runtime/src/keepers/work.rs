@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::{GrainRunState, Keepers, StoredRecord, blocking_step, call, io_cause, runtime_error};
-use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperState, KeeperStatus};
+use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperStatus};
 use crate::{
     CauseResult, Instance, InstanceState, Listing, LogChunk, RuntimeCause, RuntimeError, Start,
     StopOutcome, log,
@@ -23,16 +23,10 @@ use crate::{
 const EXTEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn to_instance(record: &InstanceRecord, status: KeeperStatus) -> Instance {
-    let state = match status.state {
-        KeeperState::Running => InstanceState::Running,
-        KeeperState::BackingOff => InstanceState::BackingOff,
-        KeeperState::Stopping => InstanceState::Stopping,
-        KeeperState::Stopped => InstanceState::Stopped,
-    };
     Instance {
         grain: record.grain,
         epoch: record.epoch,
-        state,
+        state: status.state,
         restarts: status.restarts,
         oom_kills: status.oom_kills,
         unstable: status.unstable,
@@ -85,7 +79,7 @@ impl Keepers {
         // An answer shows that the keeper is alive, so its process is only looked up without one.
         if let StoredRecord::Record(record) = &stored
             && record.boot == self.boot
-            && record.status.state != KeeperState::Stopped
+            && record.status.state != InstanceState::Stopped
             && let Some(status) = query_status(self, grain).await
         {
             return Ok(Some(to_instance(record, status)));
@@ -105,7 +99,7 @@ impl Keepers {
                     },
                     // The task that holds the lock is about to clean up.
                     Err(_) => {
-                        record.status.state = KeeperState::Stopping;
+                        record.status.state = InstanceState::Stopping;
                         record
                     }
                 }
@@ -140,11 +134,11 @@ impl Keepers {
                 let state = status.map_or(record.status.state, |status| status.state);
                 let same = order.epoch == record.epoch;
                 match state {
-                    KeeperState::Running | KeeperState::BackingOff if same => return Ok(false),
-                    KeeperState::Running
-                    | KeeperState::BackingOff
-                    | KeeperState::Stopping
-                    | KeeperState::Stopped => {
+                    InstanceState::Running | InstanceState::BackingOff if same => return Ok(false),
+                    InstanceState::Running
+                    | InstanceState::BackingOff
+                    | InstanceState::Stopping
+                    | InstanceState::Stopped => {
                         call::stop_instance(&self.folder(order.grain), record, order.grace).await?;
                     }
                 }

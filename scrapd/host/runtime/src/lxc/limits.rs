@@ -11,9 +11,9 @@ use scrap_schema::spec::Limits;
 use super::Containers;
 use super::config::{limit_files, replace_limits};
 use super::start::write;
-use crate::keeper::protocol::{KeeperRequest, KeeperState, KeeperStatus};
+use crate::keeper::protocol::{KeeperRequest, KeeperStatus};
 use crate::keepers::blocking_step;
-use crate::{CauseResult, RuntimeCause};
+use crate::{CauseResult, InstanceState, RuntimeCause};
 
 /// Beginning of the line with the OOM score, which LXC gives to the init and to each program that it attaches.
 const OOM_SCORE: &str = "lxc.proc.oom_score_adj = ";
@@ -59,11 +59,11 @@ impl Containers {
     async fn check_waits_for_restart(&self, grain: GrainId) -> CauseResult<()> {
         let status: KeeperStatus = self.keepers.request(grain, KeeperRequest::Status).await?;
         match status.state {
-            KeeperState::Running => Err(RuntimeCause::NotReady {
+            InstanceState::Running => Err(RuntimeCause::NotReady {
                 what: "the container is being started".to_owned(),
                 hint: "its limits are changed afterwards".to_owned(),
             }),
-            KeeperState::BackingOff | KeeperState::Stopping | KeeperState::Stopped => Ok(()),
+            InstanceState::BackingOff | InstanceState::Stopping | InstanceState::Stopped => Ok(()),
         }
     }
 }

@@ -15,11 +15,9 @@ use tokio::time::{Instant, sleep};
 use super::config::{Description, is_in_run};
 use super::stage::Stage;
 use super::{Containers, idmap, machine, rootfs, seccomp};
-use crate::keeper::protocol::{
-    InstanceRecord, KeeperRequest, KeeperState, KeeperStatus, SystemOrder,
-};
+use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperStatus, SystemOrder};
 use crate::keepers::{blocking, blocking_step, call, io_cause};
-use crate::{CauseResult, Mount, RuntimeCause, Start, System, etc_files, mounts};
+use crate::{CauseResult, InstanceState, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the start of an init.
 const BEGIN: Duration = Duration::from_secs(30);
@@ -225,7 +223,7 @@ impl Containers {
                 return Ok(());
             }
             match self.keepers.request::<KeeperStatus>(grain, KeeperRequest::Status).await {
-                Ok(status) if status.state != KeeperState::Running => {
+                Ok(status) if status.state != InstanceState::Running => {
                     let end = status.last_exit.unwrap_or_default();
                     match end.strip_prefix("cannot be started: ") {
                         // The init was started and has ended already.
