@@ -246,7 +246,10 @@ impl Keepers {
         }
         // Read the record again: the keeper may have written its final state after the first read.
         Ok(match self.read_record(record.grain).await {
-            Ok(StoredRecord::Record(now)) => state_after_keeper_exit(now),
+            Ok(StoredRecord::Record(now)) if now.status.state == InstanceState::Stopped => {
+                GrainRunState::Ended(now)
+            }
+            Ok(StoredRecord::Record(now)) => GrainRunState::KeeperDied(now),
             Ok(StoredRecord::Nothing | StoredRecord::Damaged(_)) | Err(_) => {
                 GrainRunState::KeeperDied(record)
             }
@@ -309,14 +312,5 @@ fn read_record(folder: &Path) -> CauseResult<StoredRecord> {
         }),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(StoredRecord::Nothing),
         Err(error) => Err(io_cause(format!("cannot read {}", path.display()), error)),
-    }
-}
-
-fn state_after_keeper_exit(record: InstanceRecord) -> GrainRunState {
-    match record.status.state {
-        InstanceState::Stopped => GrainRunState::Ended(record),
-        InstanceState::Running | InstanceState::BackingOff | InstanceState::Stopping => {
-            GrainRunState::KeeperDied(record)
-        }
     }
 }
