@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use scrap_host_os::cgroups::programs;
 use scrap_host_os::processes::Process;
 use scrap_schema::unit::Span;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -26,15 +27,19 @@ pub(crate) async fn send_request<T: DeserializeOwned>(
     folder: &Path,
     request: &KeeperRequest,
 ) -> std::io::Result<T> {
-    let exchange = async {
-        let mut stream = UnixStream::connect(protocol::socket_path(folder)).await?;
-        stream.write_all(&protocol::encode_line(request)?).await?;
-        let mut line = Vec::new();
-        let limited = stream.take(LINE_MAX as u64);
-        BufReader::new(limited).read_until(b'\n', &mut line).await?;
-        Ok(serde_json::from_slice(&line)?)
-    };
-    timeout(ANSWER_TIMEOUT, exchange).await?
+    let connect = UnixStream::connect(protocol::socket_path(folder));
+    timeout(ANSWER_TIMEOUT, async { exchange(connect.await?, request).await }).await?
+}
+
+/// Sends one line to a keeper, and parses the line of its answer.
+pub(super) async fn exchange<T: DeserializeOwned>(
+    mut stream: UnixStream,
+    message: &impl Serialize,
+) -> std::io::Result<T> {
+    stream.write_all(&protocol::encode_line(message)?).await?;
+    let mut line = Vec::new();
+    BufReader::new(stream.take(LINE_MAX as u64)).read_until(b'\n', &mut line).await?;
+    Ok(serde_json::from_slice(&line)?)
 }
 
 /// Returns the remaining processes of an instance. Reads all processes, so it runs on a thread that may block.

@@ -6,13 +6,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use scrap_host_os::{run, sys};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
+use super::call::exchange;
 use super::exec::program_failed;
 use super::{Keepers, io_cause};
-use crate::keeper::protocol::{self, KeeperOrder, StartReply, SystemOrder};
+use crate::keeper::protocol::{KeeperOrder, StartReply, SystemOrder};
 use crate::{RuntimeCause, Start};
 
 /// Timeout for the keeper's report that the program was started.
@@ -63,7 +63,8 @@ impl Keepers {
         let mut child = command.spawn().map_err(failed)?;
         // Closes the daemon's copy of the keeper's end of the socket pair.
         drop(command);
-        let answer = timeout(START_TIMEOUT, send_order(daemon_socket, &order)).await;
+        let send = async { exchange(UnixStream::from_std(daemon_socket)?, &order).await };
+        let answer = timeout(START_TIMEOUT, send).await;
         let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         match answer {
             Ok(reply) => start_result(reply),
@@ -84,17 +85,6 @@ pub(crate) fn start_result(reply: StartReply) -> Result<(), RuntimeCause> {
         StartReply::Program { program, why } => Err(program_failed(&[program], why.into())),
         StartReply::Failed { what, why } => Err(io_cause(what, why.into())),
     }
-}
-
-async fn send_order(
-    stream: std::os::unix::net::UnixStream,
-    order: &KeeperOrder,
-) -> std::io::Result<StartReply> {
-    let mut stream = UnixStream::from_std(stream)?;
-    stream.write_all(&protocol::encode_line(order)?).await?;
-    let mut line = String::new();
-    BufReader::new(stream).read_line(&mut line).await?;
-    Ok(serde_json::from_str(&line)?)
 }
 
 pub(super) async fn make_folder(folder: &Path) -> Result<(), RuntimeCause> {
