@@ -22,7 +22,7 @@ use std::sync::Arc;
 use scrap_host_os::processes::ScopeKind;
 use scrap_host_os::{cgroups, jail_kernel};
 
-use crate::keepers::{Keepers, OpenError, blocking};
+use crate::keepers::{Keepers, OpenError, blocking, open_error};
 use crate::supervised::Supervised;
 
 mod commands;
@@ -64,10 +64,8 @@ impl JailRuntime {
         let keepers = Keepers::open(run_dir, keeper_program).await?;
         let run = keepers.run.clone();
         let detect = move || Ok((cgroups::name_prefix(&run)?, resources::missing_feature()));
-        let (prefix, missing_feature) = blocking(detect).await.map_err(|source| OpenError::Io {
-            what: format!("cannot read {}", keepers.run.display()),
-            source,
-        })?;
+        let (prefix, missing_feature) =
+            blocking(detect).await.map_err(open_error("read", &keepers.run))?;
         if let Some(why) = missing_feature {
             tracing::error!(%why, "this machine cannot start jails");
         }

@@ -93,6 +93,12 @@ pub enum OpenError {
     },
 }
 
+/// Returns a function that converts the error of a call with this path.
+pub(crate) fn open_error(call: &str, path: &Path) -> impl FnOnce(std::io::Error) -> OpenError {
+    let what = format!("cannot {call} {}", path.display());
+    move |source| OpenError::Io { what, source }
+}
+
 /// State of a grain on this node.
 pub(crate) enum GrainRunState {
     /// There is no record.
@@ -148,12 +154,8 @@ impl Keepers {
     /// # Errors
     /// If the path is too long for sockets, if the binary does not exist, or if the operating system returns an error.
     pub(crate) async fn open(run_dir: &Path, keeper_program: PathBuf) -> Result<Self, OpenError> {
-        let refused = |call: &str, path: &Path| {
-            let what = format!("cannot {call} {}", path.display());
-            move |source| OpenError::Io { what, source }
-        };
-        tokio::fs::create_dir_all(run_dir).await.map_err(refused("create", run_dir))?;
-        let run = tokio::fs::canonicalize(run_dir).await.map_err(refused("resolve", run_dir))?;
+        tokio::fs::create_dir_all(run_dir).await.map_err(open_error("create", run_dir))?;
+        let run = tokio::fs::canonicalize(run_dir).await.map_err(open_error("resolve", run_dir))?;
         let (length, limit) = (run.as_os_str().len(), SOCKET_MAX - SOCKET_REST);
         if length > limit {
             return Err(OpenError::PathTooLong { path: run, length, limit });

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use scrap_schema::id::GrainId;
 
 pub use crate::keepers::OpenError;
-use crate::keepers::{Keepers, blocking};
+use crate::keepers::{Keepers, blocking, open_error};
 use crate::supervised::Supervised;
 use scrap_host_os::cgroups::{self, programs};
 
@@ -74,10 +74,7 @@ impl ProcessRuntime {
         let keepers = Keepers::open(run_dir, keeper_program).await?;
         let run = keepers.run.clone();
         let detected = blocking(move || ProgramCgroups::detect(&run)).await;
-        let cgroups = detected.map_err(|source| {
-            let what = format!("cannot read {}", keepers.run.display());
-            OpenError::Io { what, source }
-        })?;
+        let cgroups = detected.map_err(open_error("read", &keepers.run))?;
         if let Err(why) = &cgroups.parents {
             tracing::info!(%why, "limits do not apply to grains on this node");
         }

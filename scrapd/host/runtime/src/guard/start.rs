@@ -75,10 +75,7 @@ impl Guard {
 
     async fn open_shared_state(settings: Settings) -> Result<Self, GuardError> {
         let path = SharedState::path(&settings.run_dir);
-        let problem = |what| {
-            let path = path.clone();
-            move |source| GuardError::SharedState { what, path, source }
-        };
+        let problem = |what| state_error(what, &settings.run_dir);
         let folder = tokio::fs::create_dir_all(&settings.run_dir).await;
         folder.map_err(problem("create the folder of"))?;
         let shared_state = match SharedState::open(&path) {
@@ -122,9 +119,8 @@ impl Guard {
         if timeout(END_TIMEOUT, ended).await.is_err() {
             return Ok(false);
         }
-        let path = SharedState::path(&self.settings.run_dir);
-        super::remove_shared_state(&self.settings.run_dir)
-            .map_err(|source| GuardError::SharedState { what: "remove", path, source })?;
+        let run_dir = &self.settings.run_dir;
+        super::remove_shared_state(run_dir).map_err(state_error("remove", run_dir))?;
         Ok(true)
     }
 
@@ -142,13 +138,8 @@ impl Guard {
     pub async fn ensure(&self) -> Result<bool, GuardError> {
         let (device_id, timeout) = self.requested_watchdog();
         self.shared_state.request_watchdog(device_id, timeout);
-        let path = SharedState::path(&self.settings.run_dir);
         let guarded = self.shared_state.is_guarded();
-        let guarded = guarded.map_err(|source| GuardError::SharedState {
-            what: "check the lock of",
-            path,
-            source,
-        })?;
+        let guarded = guarded.map_err(state_error("check the lock of", &self.settings.run_dir))?;
         if guarded && self.is_current() {
             return Ok(false);
         }
@@ -328,6 +319,15 @@ impl Guard {
         self.shared_state.set_peers(peers);
         self.shared_state.extend_lease(deadline);
     }
+}
+
+/// Returns a function that converts the error of an operation on the shared state of a run directory.
+fn state_error(
+    what: &'static str,
+    run_dir: &Path,
+) -> impl FnOnce(std::io::Error) -> GuardError + use<> {
+    let path = SharedState::path(run_dir);
+    move |source| GuardError::SharedState { what, path, source }
 }
 
 /// Returns whether the shared state contains every live keeper.
