@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use scrap_host_os::clock;
 use scrap_schema::id::Epoch;
@@ -91,16 +91,11 @@ impl Disk {
 
     /// Waits until everything is written, or until `limit` has passed. Without a limit it waits as long as it takes.
     pub(super) fn flush(&self, limit: Option<Duration>) {
-        let end = limit.map(|limit| Instant::now() + limit);
-        let mut queue = self.shared.queue();
-        while !queue.is_idle() {
-            let left = end.map(|end| end.saturating_duration_since(Instant::now()));
-            if left == Some(Duration::ZERO) {
-                return;
-            }
-            let pause = left.unwrap_or(Duration::from_secs(1));
-            let woken = self.shared.changed.wait_timeout(queue, pause);
-            queue = woken.unwrap_or_else(PoisonError::into_inner).0;
+        let (queue, changed) = (self.shared.queue(), &self.shared.changed);
+        let is_pending = |queue: &mut WriteQueue| !queue.is_idle();
+        match limit {
+            Some(limit) => drop(changed.wait_timeout_while(queue, limit, is_pending)),
+            None => drop(changed.wait_while(queue, is_pending)),
         }
     }
 }
