@@ -156,9 +156,11 @@ fn set_longest_timeout(
 ) -> io::Result<i32> {
     let mut secs = max_secs;
     loop {
-        let actual = match set(secs) {
+        match set(secs) {
+            Ok(actual) if actual <= max_secs => return Ok(actual),
             // Some devices support only shorter timeouts, and some only a few values.
-            Err(Errno::INVAL) if secs > MIN_SECS => None,
+            Ok(_) | Err(Errno::INVAL) if secs > MIN_SECS => secs = (secs / 2).max(MIN_SECS),
+            Ok(actual) => return Err(unsupported_error(too_long(actual, max_secs))),
             Err(Errno::INVAL) => {
                 return Err(unsupported_error(format!(
                     "it supports no timeout from {MIN_SECS} s to {max_secs} s"
@@ -169,14 +171,6 @@ fn set_longest_timeout(
                 actual => return Err(unsupported_error(too_long(actual, max_secs))),
             },
             Err(error) => return Err(error.into()),
-            Ok(actual) => Some(actual),
-        };
-        match actual {
-            Some(actual) if actual <= max_secs => return Ok(actual),
-            Some(actual) if secs <= MIN_SECS => {
-                return Err(unsupported_error(too_long(actual, max_secs)));
-            }
-            Some(_) | None => secs = (secs / 2).max(MIN_SECS),
         }
     }
 }
