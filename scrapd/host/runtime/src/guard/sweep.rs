@@ -2,7 +2,7 @@
 //! program. All buffers are allocated before the guard begins to watch.
 
 use std::ffi::CStr;
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt;
 
 use rustix::fs::{Mode, OFlags};
@@ -143,18 +143,11 @@ impl Sweep {
 /// Writes a value into a file of a cgroup. Does nothing if the file does not exist.
 fn write_control_file(folders: &[&[u8]], file: &str, word: &str) {
     let mut path = [0_u8; PATH];
-    let mut places = path.iter_mut();
-    let parts = folders.iter().copied().chain([file.as_bytes()]).filter(|part| !part.is_empty());
-    for part in parts {
-        for byte in part.iter().chain(b"/") {
-            let Some(place) = places.next() else { return };
-            *place = *byte;
-        }
-    }
-    let left = places.len();
-    let Some(end) = PATH.checked_sub(left + 1) else { return };
-    if let Some(last) = path.get_mut(end) {
-        *last = 0;
+    let mut rest = path.as_mut_slice();
+    let folders = folders.iter().copied().filter(|folder| !folder.is_empty());
+    let mut parts = folders.flat_map(|folder| [folder, b"/".as_slice()]).chain([file.as_bytes()]);
+    if parts.try_for_each(|part| rest.write_all(part)).is_err() {
+        return;
     }
     let Ok(path) = CStr::from_bytes_until_nul(&path) else { return };
     if let Ok(file) = rustix::fs::open(path, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty()) {
