@@ -230,14 +230,9 @@ impl SharedState {
 
     /// Returns whether `path` refers to another state than this one, or to none.
     pub(super) fn is_replaced(&self) -> bool {
-        let at_path = rustix::fs::stat(&self.path);
-        let opened = rustix::fs::fstat(&self.file);
-        match (at_path, opened) {
-            (Ok(at_path), Ok(opened)) => {
-                (at_path.st_dev, at_path.st_ino) != (opened.st_dev, opened.st_ino)
-            }
-            (Err(_), _) | (_, Err(_)) => true,
-        }
+        let identity = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
+        let at_path = rustix::fs::stat(&self.path).map(identity);
+        at_path.is_err() || at_path != rustix::fs::fstat(&self.file).map(identity)
     }
 }
 
