@@ -13,7 +13,7 @@ use scrap_schema::spec::Limits;
 use scrap_schema::unit::{Bytes, MilliCpu};
 use thiserror::Error;
 
-use super::machine::{Controller, HostFeatures, LXCFS};
+use super::machine::{HostFeatures, LXCFS};
 use crate::{DEVICE_FOLDER, Mount, System, device_links};
 
 mod limits;
@@ -265,11 +265,9 @@ impl Description<'_> {
         lines.add("lxc.cap.drop", CAPABILITIES);
         lines.add("lxc.seccomp.profile", checked_path(self.seccomp)?);
         lines.add("lxc.apparmor.profile", self.machine.apparmor());
-        let (deny, allow) = match self.machine.controller("devices") {
-            Controller::First => ("lxc.cgroup.devices.deny", "lxc.cgroup.devices.allow"),
-            Controller::Second | Controller::Missing => {
-                ("lxc.cgroup2.devices.deny", "lxc.cgroup2.devices.allow")
-            }
+        let (deny, allow) = match self.machine.is_unified("devices") {
+            Some(false) => ("lxc.cgroup.devices.deny", "lxc.cgroup.devices.allow"),
+            Some(true) | None => ("lxc.cgroup2.devices.deny", "lxc.cgroup2.devices.allow"),
         };
         lines.add(deny, "a");
         for device in DEVICES {

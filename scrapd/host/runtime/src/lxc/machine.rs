@@ -22,16 +22,6 @@ const INOTIFY_LIMITS: [(&str, u64); 2] =
 /// Cgroup controllers for the limits that every container has.
 const CONTROLLERS: [&str; 3] = ["memory", "cpu", "pids"];
 
-/// Location of a cgroup controller.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Controller {
-    /// In a hierarchy of cgroup v1.
-    First,
-    /// In the hierarchy of cgroup v2.
-    Second,
-    Missing,
-}
-
 /// Features of the machine, read when the runtime was opened.
 #[derive(Debug, Clone, Default)]
 pub(super) struct HostFeatures {
@@ -57,18 +47,15 @@ impl HostFeatures {
         Self { controllers, profile, swap: swap && counts }
     }
 
-    pub(super) fn controller(&self, name: &str) -> Controller {
-        match self.controllers.get(name) {
-            Some(true) => Controller::Second,
-            Some(false) => Controller::First,
-            None => Controller::Missing,
-        }
+    /// Returns whether a controller is in the hierarchy of cgroup v2, or in one of v1. `None`: it is missing.
+    pub(super) fn is_unified(&self, controller: &str) -> Option<bool> {
+        self.controllers.get(controller).copied()
     }
 
     /// Returns which of the controllers that every container needs are missing, and how to get them, or `None`.
     pub(super) fn missing_controllers(&self) -> Option<String> {
         let mut missing = CONTROLLERS.to_vec();
-        missing.retain(|name| self.controller(name) == Controller::Missing);
+        missing.retain(|name| !self.controllers.contains_key(*name));
         let hint = match *missing.first()? {
             "memory" => {
                 "add `cgroup_enable=memory` to the kernel command line, on a Raspberry Pi to the existing line in `cmdline.txt`, and reboot"

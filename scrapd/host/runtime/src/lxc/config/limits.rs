@@ -6,7 +6,7 @@ use scrap_schema::spec::Limits;
 use scrap_schema::unit::Bytes;
 
 use super::{InvalidValue, Lines, invalid_value};
-use crate::lxc::machine::{Controller, HostFeatures};
+use crate::lxc::machine::HostFeatures;
 
 /// Size of `/run` in small containers. systemd refuses to reload unless 16 MiB are free there.
 const RUN_MIN: u64 = 20 << 20;
@@ -20,25 +20,23 @@ pub(in crate::lxc) fn limit_files(
     processors: &[u32],
     machine: &HostFeatures,
 ) -> Result<Vec<CgroupFile>, InvalidValue> {
-    let is_unified = |name| match machine.controller(name) {
-        Controller::First => Ok(false),
-        Controller::Second => Ok(true),
-        Controller::Missing => {
-            let what = match name {
-                "cpu" => "processor time",
-                "pids" => "processes",
-                other => other,
-            };
-            let why = "cannot be applied: this machine has no cgroup controller for it";
-            Err(invalid_value(format!("the limit on {what}"), why))
-        }
-    };
+    let is_unified = |name| machine.is_unified(name).ok_or_else(|| missing_controller(name));
     let mut files = limits::limit_files(limits, machine.limits_swap(), is_unified)?;
     if !processors.is_empty() {
         let value = processors.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         files.push(CgroupFile { unified: is_unified("cpuset")?, name: "cpuset.cpus", value });
     }
     Ok(files)
+}
+
+fn missing_controller(name: &str) -> InvalidValue {
+    let what = match name {
+        "cpu" => "processor time",
+        "pids" => "processes",
+        other => other,
+    };
+    let why = "cannot be applied: this machine has no cgroup controller for it";
+    invalid_value(format!("the limit on {what}"), why)
 }
 
 /// Adds the limits to a configuration.
