@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Containers, rootfs};
 use crate::keeper::protocol::InstanceRecord;
-use crate::keepers::exec::{ANSWER, program_failed};
+use crate::keepers::exec::program_failed;
 use crate::keepers::{blocking, exec, io_cause};
 use crate::{CauseResult, Exec, ExecChild, RuntimeCause, Window};
 
@@ -67,15 +67,6 @@ impl Containers {
     }
 
     /// Runs a program in the container. Returns whether it succeeded, and its output.
-    pub(super) async fn run_in_container(
-        &self,
-        grain: GrainId,
-        command: &[&str],
-    ) -> CauseResult<(bool, String)> {
-        self.run_within(ANSWER, grain, command).await
-    }
-
-    /// Does the same with another time limit.
     pub(super) async fn run_within(
         &self,
         limit: Duration,

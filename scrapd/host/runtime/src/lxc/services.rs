@@ -7,6 +7,7 @@ use scrap_schema::id::GrainId;
 use serde::Deserialize;
 
 use super::{Containers, rootfs, supervisor};
+use crate::keepers::exec::ANSWER;
 use crate::keepers::{blocking, blocking_step};
 use crate::{Activity, CauseResult, RuntimeCause, ServiceAction, ServiceState};
 
@@ -151,16 +152,16 @@ impl Containers {
                 blocking_step("cannot read the status of its supervisor", read).await?
             }
             Some(InitTool::Systemd) => {
-                let (succeeded, text) = self.run_in_container(grain, &SYSTEMD).await?;
+                let (succeeded, text) = self.run_within(ANSWER, grain, &SYSTEMD).await?;
                 // Fails if systemd is installed but is not the init.
                 parse_systemd(&text).filter(|_| succeeded).unwrap_or_default()
             }
             Some(InitTool::OpenRc) => {
-                let (succeeded, text) = self.run_in_container(grain, &OPENRC).await?;
+                let (succeeded, text) = self.run_within(ANSWER, grain, &OPENRC).await?;
                 if succeeded { parse_openrc(&text) } else { Vec::new() }
             }
             // The exit status is the number of services that are not running.
-            Some(InitTool::Runit) => parse_runit(&self.run_in_container(grain, &RUNIT).await?.1),
+            Some(InitTool::Runit) => parse_runit(&self.run_within(ANSWER, grain, &RUNIT).await?.1),
             None => Vec::new(),
         };
         services.truncate(SERVICES_MAX);

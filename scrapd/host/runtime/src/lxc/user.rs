@@ -8,7 +8,7 @@ use scrap_schema::id::GrainId;
 
 use super::{Containers, rootfs};
 use crate::keepers::blocking_step;
-use crate::keepers::exec::{self, Account, login_env, passwd_entry};
+use crate::keepers::exec::{self, ANSWER, Account, login_env, passwd_entry};
 use crate::{CauseResult, Exec};
 
 /// Executes a program as the user `$1` with the name `$2`, the group `$3` and the groups `$4`. `lxc-attach` cannot set
@@ -41,7 +41,7 @@ impl Containers {
             // The `id` of BusyBox accepts no numbers.
             let entry = user.parse().ok().and_then(|id| passwd_entry(&users, id, None));
             let name = entry.map_or(user.as_str(), |(name, _)| name);
-            self.run_in_container(grain, &["id", "--", name]).await
+            self.run_within(ANSWER, grain, &["id", "--", name]).await
         };
         let account = exec::resolve_user(order.user.as_deref(), run_id).await?;
         let mut env = self.variables(grain, &users, account.as_ref()).await;
@@ -72,7 +72,7 @@ impl Containers {
         let env = login_env(users, account);
         // Users can also come from a directory service.
         match account.and_then(|account| account.name.as_deref()).filter(|_| env.is_empty()) {
-            Some(name) => match self.run_in_container(grain, &["getent", "passwd", name]).await {
+            Some(name) => match self.run_within(ANSWER, grain, &["getent", "passwd", name]).await {
                 Ok((true, entry)) => login_env(&entry, account),
                 Ok((false, _)) | Err(_) => env,
             },
