@@ -76,9 +76,9 @@ fn io_at<E: Into<io::Error>>(path: &Path) -> impl FnOnce(E) -> IdmapError {
     move |error| IdmapError::Io { path: path.to_owned(), source: error.into() }
 }
 
-fn open_folder(path: &Path) -> IdmapResult<OwnedFd> {
+fn open_folder(path: &Path) -> rustix::io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    open(path, flags, Mode::empty()).map_err(io_at(path))
+    open(path, flags, Mode::empty())
 }
 
 /// Gets an open folder, and the path, name and status of an entry. An empty name stands for the folder itself.
@@ -91,7 +91,8 @@ struct IdmapTree {
 
 impl IdmapTree {
     fn open(data: &Path, ids: IdMapping) -> IdmapResult<Self> {
-        Ok(Self { root: open_folder(&data.join(TREE))?, ids })
+        let path = data.join(TREE);
+        Ok(Self { root: open_folder(&path).map_err(io_at(&path))?, ids })
     }
 
     fn open_below(&self, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
@@ -269,23 +270,22 @@ fn attribute(file: &OwnedFd, name: &str) -> rustix::io::Result<Option<Vec<u8>>> 
 
 /// Gives the grain's root access to the folder of its data, and no other user of this machine. Otherwise a setuid file
 /// that the grain creates would give its rights to every user who can reach it.
-fn restrict_access(data: &Path, ids: IdRange) -> IdmapResult<()> {
+fn restrict_access(data: &Path, ids: IdRange) -> rustix::io::Result<()> {
     let folder = open_folder(data)?;
-    let stat = rustix::fs::fstat(&folder).map_err(io_at(data))?;
+    let stat = rustix::fs::fstat(&folder)?;
     if (stat.st_uid, stat.st_gid, stat.st_mode & 0o7777) == (0, ids.base, DATA_MODE) {
         return Ok(());
     }
     // Removes all access first, because the folder may still belong to another group.
-    fchmod(&folder, Mode::RWXU).map_err(io_at(data))?;
+    fchmod(&folder, Mode::RWXU)?;
     let (user, group) = (Uid::from_raw(0), Gid::from_raw(ids.base));
-    fchown(&folder, Some(user), Some(group)).map_err(io_at(data))?;
-    fchmod(&folder, Mode::from_raw_mode(DATA_MODE)).map_err(io_at(data))
+    fchown(&folder, Some(user), Some(group))?;
+    fchmod(&folder, Mode::from_raw_mode(DATA_MODE))
 }
 
 /// Gives only root access to the folder of a grain's data.
 fn deny_access(data: &Path) -> IdmapResult<()> {
-    let folder = open_folder(data)?;
-    fchmod(&folder, Mode::RWXU).map_err(io_at(data))
+    open_folder(data).and_then(|folder| fchmod(&folder, Mode::RWXU)).map_err(io_at(data))
 }
 
 /// Writes a file atomically, and puts it on stable storage.
@@ -343,7 +343,7 @@ fn map_tree(data: &Path, grain: GrainId, ids: IdRange, marker: Option<Marker>) -
     tree.restore_attributes(&notes)?;
     rustix::fs::syncfs(&tree.root).map_err(io_at(data))?;
     // Only now the grain's root gets access.
-    restrict_access(data, ids)?;
+    restrict_access(data, ids).map_err(io_at(data))?;
     Marker { ids, grain: Some(grain), unfinished: Vec::new() }.write(data)?;
     fs::remove_file(&notes_path).map_err(io_at(&notes_path))
 }
@@ -399,12 +399,8 @@ fn wrong_ids_error(data: &Path, held: IdRange, ids: IdRange, hint: &str) -> Runt
 
 /// Restricts access to the folder of a tree with changed owners, whatever its mode is.
 fn ensure_restricted_access(data: &Path, ids: IdRange) -> Result<(), RuntimeCause> {
-    restrict_access(data, ids).map_err(|problem| match problem {
-        IdmapError::Io { path, source } => {
-            io_cause(format!("cannot restrict access to {}", path.display()), source)
-        }
-        problem @ IdmapError::Foreign { .. } => to_runtime_cause(data, problem),
-    })
+    let what = format!("cannot restrict access to {}", data.display());
+    restrict_access(data, ids).map_err(|error| io_cause(what, error.into()))
 }
 
 /// Changes the owners of the tree in a grain's data to these ids. The data comes from a template, or is a copy of the
@@ -424,20 +420,18 @@ pub(super) fn map_owners(data: &Path, grain: GrainId, ids: IdRange) -> Result<()
             hint: format!("the first id must be at least {IDS_DEFAULT}"),
         });
     }
-    match Marker::read(data).map_err(|problem| to_runtime_cause(data, problem))? {
+    let failed = |problem| to_runtime_cause(data, problem);
+    match Marker::read(data).map_err(failed)? {
         Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
         Some(marker) if marker.is_ambiguous(ids) && marker.grain != Some(grain) => {
-            map_tree(data, grain, INTERMEDIATE_IDS, Some(marker))
-                .map_err(|problem| to_runtime_cause(data, problem))?;
+            map_tree(data, grain, INTERMEDIATE_IDS, Some(marker)).map_err(failed)?;
             map_owners(data, grain, ids)
         }
         Some(marker) if marker.is_ambiguous(ids) => {
             let hint = "two ranges of ids must be equal or have no id in common";
             Err(wrong_ids_error(data, marker.ids, ids, hint))
         }
-        marker => {
-            map_tree(data, grain, ids, marker).map_err(|problem| to_runtime_cause(data, problem))
-        }
+        marker => map_tree(data, grain, ids, marker).map_err(failed),
     }
 }
 
