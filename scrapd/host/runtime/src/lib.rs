@@ -394,12 +394,9 @@ pub trait Runtime: Send + Sync + 'static {
     fn copy_at_rest(
         &self,
         grain: GrainId,
-        _data: &Path,
-        _copy: &FileCopy,
-    ) -> impl Future<Output = Result<ExecChild>> + Send {
-        let cause = RuntimeCause::NotRunning;
-        std::future::ready(Err(RuntimeError { work: "copy files into", grain, cause }))
-    }
+        data: &Path,
+        copy: &FileCopy,
+    ) -> impl Future<Output = Result<ExecChild>> + Send;
 
     /// Copies files out of the volume in the folder `data`, or into it. New files get the owner of their folder.
     fn copy_in_volume(
