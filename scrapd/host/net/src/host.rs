@@ -73,10 +73,8 @@ struct HostNetState {
     filtered: BTreeMap<String, (usize, [String; 2])>,
     drops: DropCounters,
     links: LinkState,
-    /// The last plan that was applied without an error, unless a check has found a difference since.
-    applied: Option<NetworkPlan>,
-    /// When that plan was applied.
-    applied_at: Option<Instant>,
+    /// The last plan that was applied without an error, and when, unless a check has found a difference since.
+    applied: Option<(NetworkPlan, Instant)>,
     monitor: Option<NetlinkMonitor>,
 }
 
@@ -130,9 +128,7 @@ impl HostNet {
     /// everything again. The call after the start remains necessary.
     pub async fn was_just_applied(&self, attachments: &BTreeMap<GrainId, Attachment>) -> bool {
         let state = self.state.lock().await;
-        let Some((applied, at)) = state.applied.as_ref().zip(state.applied_at) else {
-            return false;
-        };
+        let Some((applied, at)) = &state.applied else { return false };
         let planned = self.plan(attachments, &state.cluster_addresses);
         at.elapsed() < CHECK_VALID_FOR
             && planned.is_ok_and(|(plan, errors)| errors.is_empty() && plan == *applied)
@@ -266,8 +262,7 @@ impl HostNet {
             // Commands fail for the interface of a grain that has just ended.
             let repeats = !apply_errors.is_empty() && attempt < ATTEMPTS && plan.is_outdated();
             // After a failure the next call checks everything again.
-            state.applied = apply_errors.is_empty().then_some(plan);
-            state.applied_at = Some(Instant::now());
+            state.applied = apply_errors.is_empty().then_some((plan, Instant::now()));
             if !repeats {
                 errors.extend(apply_errors);
                 return errors;
@@ -382,7 +377,7 @@ impl HostNetState {
                 true
             }
         };
-        !has_changed && self.applied.as_ref() == Some(plan)
+        !has_changed && self.applied.as_ref().is_some_and(|(applied, _)| applied == plan)
     }
 }
 
