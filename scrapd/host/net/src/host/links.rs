@@ -1,9 +1,8 @@
 //! Reads the interfaces in the network namespace of the daemon.
 
-use std::net::IpAddr;
-
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
+use scrap_schema::spec::number;
 
 use crate::Prefix;
 use crate::error::NetError;
@@ -31,20 +30,10 @@ impl Interfaces {
             return;
         }
         let Some(ip_address) = ip(address) else { return };
-        let length = found.netmask.as_ref().and_then(ip).map(prefix_length);
-        let single_address = Prefix::of(ip_address);
-        let prefix =
-            length.and_then(|length| Prefix::new(ip_address, length)).unwrap_or(single_address);
-        link.addresses.insert(ip_address, prefix);
+        let length = found.netmask.as_ref().and_then(ip).map(|mask| number(mask).count_ones());
+        let prefix = length.and_then(|length| Prefix::new(ip_address, length.try_into().ok()?));
+        link.addresses.insert(ip_address, prefix.unwrap_or(Prefix::of(ip_address)));
     }
-}
-
-fn prefix_length(mask: IpAddr) -> u8 {
-    let ones = match mask {
-        IpAddr::V4(v4) => v4.to_bits().count_ones(),
-        IpAddr::V6(v6) => v6.to_bits().count_ones(),
-    };
-    u8::try_from(ones).unwrap_or(0)
 }
 
 #[cfg(test)]
