@@ -110,22 +110,18 @@ fn is_host6(address: Ipv6Addr) -> bool {
 }
 
 fn check_allow_rule(opening: &AllowRule) -> Result<(), String> {
-    match (opening.protocol, opening.ports) {
-        (FirewallProtocol::Tcp | FirewallProtocol::Udp, Some((first, last))) if first > last => {
-            return Err(format!(
-                "the port range from {first} to {last} is empty: write the lower port first"
-            ));
+    if let Some((first, last)) = opening.ports {
+        match opening.protocol {
+            FirewallProtocol::Tcp | FirewallProtocol::Udp if first > last => {
+                return Err(format!(
+                    "the port range from {first} to {last} is empty: write the lower port first"
+                ));
+            }
+            FirewallProtocol::Tcp | FirewallProtocol::Udp => (),
+            FirewallProtocol::Icmp | FirewallProtocol::Any => {
+                return Err("only TCP and UDP have ports: set the protocol".to_owned());
+            }
         }
-        (FirewallProtocol::Icmp | FirewallProtocol::Any, Some(_)) => {
-            return Err("only TCP and UDP have ports: set the protocol".to_owned());
-        }
-        (
-            FirewallProtocol::Tcp
-            | FirewallProtocol::Udp
-            | FirewallProtocol::Icmp
-            | FirewallProtocol::Any,
-            _,
-        ) => (),
     }
     match opening.peers {
         FirewallPeers::Net(address, length) if Prefix::new(address, length).is_none() => {
