@@ -316,45 +316,18 @@ impl Supervisor {
                     String::from_utf8_lossy(buffer.get(..length.unwrap_or(0)).unwrap_or_default())
                 }
             };
-            match (&*request, line.trim_end().split_once(' ')) {
-                (Request::Unread, Some(("exec", pid))) => {
-                    *request = Request::Exec(pid.parse().unwrap_or(0))
-                }
-                (Request::Unread, Some((verb @ ("start" | "stop" | "restart"), name))) => {
-                    for unit in self.units.iter_mut().filter(|unit| unit.name == name) {
-                        let is_down = unit.is_stopped || !unit.has_processes();
-                        unit.must_restart =
-                            verb == "restart" || verb == "start" && (is_down || unit.must_restart);
-                        unit.is_stopped = verb == "stop";
+            match request {
+                Request::Unread => {
+                    if let Some(begun) = begin_request(&line, &mut self.units) {
+                        *request = begun;
+                        return true;
                     }
-                    *request = Request::Change(name.to_owned());
                 }
-                (Request::Unread, Some(("rescue", rest))) => {
-                    let (pid, name) = rest.split_once(' ').unwrap_or_default();
-                    *request = Request::Rescue(pid.parse().unwrap_or(0), name.to_owned());
-                }
-                (Request::InPlace(client, _), _) => {
-                    rescue::kill(*client);
-                    return false;
-                }
-                (Request::Unread, Some(("pause", _))) => *request = Request::Pause,
-                (Request::Unread, Some(("resume", _))) => *request = Request::Resume,
-                (Request::Exec(client), _) => {
-                    end_exec(*client);
-                    return false;
-                }
-                (
-                    Request::Unread
-                    | Request::Rescue(..)
-                    | Request::Change(_)
-                    | Request::Pause
-                    | Request::Resume,
-                    _,
-                ) => {
-                    return false;
-                }
+                Request::Exec(client) => end_exec(*client),
+                Request::InPlace(client, _) => rescue::kill(*client),
+                Request::Rescue(..) | Request::Change(_) | Request::Pause | Request::Resume => (),
             }
-            true
+            false
         });
     }
 
@@ -392,6 +365,29 @@ impl Supervisor {
             (None, Some(why)) => Some(format!("cannot start `{name}`: {why}")),
             (None, None) => Some(DONE.to_owned()),
         }
+    }
+}
+
+/// Parses the line of a client, and marks the service that it starts, stops or restarts. `None`: the line is invalid.
+fn begin_request(line: &str, units: &mut [Unit]) -> Option<Request> {
+    match line.trim_end().split_once(' ')? {
+        ("exec", pid) => Some(Request::Exec(pid.parse().unwrap_or(0))),
+        (verb @ ("start" | "stop" | "restart"), name) => {
+            for unit in units.iter_mut().filter(|unit| unit.name == name) {
+                let is_down = unit.is_stopped || !unit.has_processes();
+                unit.must_restart =
+                    verb == "restart" || verb == "start" && (is_down || unit.must_restart);
+                unit.is_stopped = verb == "stop";
+            }
+            Some(Request::Change(name.to_owned()))
+        }
+        ("rescue", rest) => {
+            let (pid, name) = rest.split_once(' ').unwrap_or_default();
+            Some(Request::Rescue(pid.parse().unwrap_or(0), name.to_owned()))
+        }
+        ("pause", _) => Some(Request::Pause),
+        ("resume", _) => Some(Request::Resume),
+        _ => None,
     }
 }
 
