@@ -16,7 +16,6 @@ use scrap_host::storage::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetRole, Datasets, Incoming,
 };
 use scrap_schema::id::GrainId;
-use scrap_schema::snapshot::Guid;
 use thiserror::Error;
 
 use super::frames;
@@ -27,7 +26,7 @@ use crate::local::agent_state::update::Update;
 use crate::local::datasets::rescan::{ChangedBy, rescan_dataset};
 use crate::local::datasets::{choose_pool, hold_snapshot, read_dataset, set_role};
 use crate::local::stream_limiter::{self, StreamPermit};
-use crate::logging::BoxError;
+use crate::logging::{BoxError, chain};
 use crate::peer::messages::{OfferBody, PoolFeatures, StreamReceipt};
 
 /// Limit for the wait until this node has applied the same log index as a node that calls it.
@@ -35,45 +34,8 @@ pub(crate) const CATCH_UP: Duration = Duration::from_secs(3);
 
 /// Why a stream was not received.
 #[derive(Debug, Error)]
-pub enum ReceiveError {
-    /// The stream is not permitted.
-    #[error("the stream of grain {grain} is rejected")]
-    NotAdmitted {
-        /// The grain.
-        grain: GrainId,
-        /// The reason.
-        #[source]
-        why: NotAdmitted,
-    },
-    /// Too many other streams are in progress.
-    #[error("the stream of grain {grain} cannot start yet: {why}")]
-    NoTurn {
-        /// The grain.
-        grain: GrainId,
-        /// The reason for the wait.
-        why: String,
-    },
-    /// Another action uses the dataset.
-    #[error("the dataset of grain {0} is busy")]
-    Busy(GrainId),
-    /// The stream contained another snapshot than the announced one.
-    #[error("received snapshot {came} instead of {announced}")]
-    OtherSnapshot {
-        /// The received snapshot.
-        came: Guid,
-        /// The announced snapshot.
-        announced: Guid,
-    },
-    /// The stream or the dataset failed.
-    #[error("cannot receive the stream of grain {grain}")]
-    Failed {
-        /// The grain.
-        grain: GrainId,
-        /// The cause.
-        #[source]
-        source: BoxError,
-    },
-}
+#[error("{0}")]
+pub struct ReceiveError(String);
 
 /// Receives a stream. When this returns `Ok`, the snapshot is on stable storage, and in the facts of the agent. It is
 /// also held, except if the grain is stopped until the stream is complete; then the agent holds it later. Aborts a
@@ -104,8 +66,11 @@ where
         .consensus
         .read(|cluster| stream_priority(cluster.grains.get(&grain), local.me, offer.from));
     let _turn = wait_for_permit(local, grain, offer, kind, idle / 2).await?;
-    let lock = local.agent.reserve(ActionLock::Dataset(grain)).ok_or(ReceiveError::Busy(grain))?;
-    let failed = |source: BoxError| ReceiveError::Failed { grain, source };
+    let busy = || ReceiveError(format!("the dataset of grain {grain} is busy"));
+    let lock = local.agent.reserve(ActionLock::Dataset(grain)).ok_or_else(busy)?;
+    let failed = |cause: BoxError| {
+        ReceiveError(format!("cannot receive the stream of grain {grain}: {}", chain(&*cause)))
+    };
     let mut wire = wire;
     let mut first = None;
     match check_offer(local, grain, offer)? {
@@ -132,7 +97,8 @@ where
         }
     };
     if received.guid != offer.to {
-        return Err(ReceiveError::OtherSnapshot { came: received.guid, announced: offer.to });
+        let why = format!("received snapshot {} instead of {}", received.guid, offer.to);
+        return Err(ReceiveError(why));
     }
     finish(local, grain, offer, kind, dataset).await.map_err(failed)?;
     drop(lock);
@@ -161,7 +127,7 @@ async fn wait_for_permit(
     let turn =
         stream_limiter::wait_for_permit(&local.consensus, &limits, grain, local.me, offer.from);
     let taken = tokio::time::timeout(time_limit, turn).await;
-    taken.map_err(|_| ReceiveError::NoTurn { grain, why })
+    taken.map_err(|_| ReceiveError(format!("the stream of grain {grain} cannot start yet: {why}")))
 }
 
 fn check_offer(
@@ -169,9 +135,11 @@ fn check_offer(
     grain: GrainId,
     offer: &OfferBody,
 ) -> Result<Admitted, ReceiveError> {
-    local.with_states(|cluster, state| {
+    let admitted = local.with_states(|cluster, state| {
         admit(local.me, cluster, cluster.grains.get(&grain), &offer.to_offer(), &state.facts)
-            .map_err(|why| ReceiveError::NotAdmitted { grain, why })
+    });
+    admitted.map_err(|why| {
+        ReceiveError(format!("the stream of grain {grain} is rejected: {}", chain(&why)))
     })
 }
 
