@@ -23,8 +23,10 @@ pub const INCREMENTS_MAX: usize = 4;
 /// The limits for the streams of one node.
 #[derive(Clone, Default)]
 pub struct StreamLimiter {
-    outward: DirectionLimits,
-    inward: DirectionLimits,
+    /// The limits for streams that this node sends.
+    pub outgoing: DirectionLimits,
+    /// The limits for streams that this node receives.
+    pub incoming: DirectionLimits,
 }
 
 /// The limits for one direction.
@@ -35,9 +37,7 @@ pub struct DirectionLimits {
 }
 
 /// The permission for a stream. It ends when this is dropped. The final increment of a migration needs none.
-pub struct StreamPermit {
-    _permit: Option<OwnedSemaphorePermit>,
-}
+pub type StreamPermit = Option<OwnedSemaphorePermit>;
 
 impl Default for DirectionLimits {
     fn default() -> Self {
@@ -48,37 +48,14 @@ impl Default for DirectionLimits {
     }
 }
 
-impl StreamLimiter {
-    /// Returns the limits for streams that this node sends.
-    #[must_use]
-    pub fn outgoing(&self) -> DirectionLimits {
-        self.outward.clone()
-    }
-
-    /// Returns the limits for streams that this node receives.
-    #[must_use]
-    pub fn incoming(&self) -> DirectionLimits {
-        self.inward.clone()
-    }
-}
-
 impl DirectionLimits {
-    fn semaphore_for(&self, traffic: StreamPriority) -> Option<&Arc<Semaphore>> {
-        match traffic {
-            StreamPriority::FinalIncrement => None,
-            StreamPriority::Full => Some(&self.full),
-            StreamPriority::Increment => Some(&self.increments),
-        }
-    }
-
     /// Returns why a stream of this kind would have to wait at present.
     #[must_use]
     pub fn wait_reason(&self, traffic: StreamPriority) -> Option<String> {
-        let semaphore = self.semaphore_for(traffic)?;
-        let limit = match traffic {
+        let (semaphore, limit) = match traffic {
             StreamPriority::FinalIncrement => return None,
-            StreamPriority::Full => format!("{FULL_MAX} full streams"),
-            StreamPriority::Increment => format!("{INCREMENTS_MAX} increments"),
+            StreamPriority::Full => (&self.full, format!("{FULL_MAX} full streams")),
+            StreamPriority::Increment => (&self.increments, format!("{INCREMENTS_MAX} increments")),
         };
         let full = semaphore.available_permits() == 0;
         full.then(|| format!("waiting for other streams: the limit is {limit} at a time"))
@@ -86,11 +63,13 @@ impl DirectionLimits {
 
     /// Waits until another stream of this kind is permitted, in the order of the calls.
     pub async fn acquire(&self, traffic: StreamPriority) -> StreamPermit {
-        let Some(semaphore) = self.semaphore_for(traffic) else {
-            return StreamPermit { _permit: None };
+        let semaphore = match traffic {
+            StreamPriority::FinalIncrement => return None,
+            StreamPriority::Full => &self.full,
+            StreamPriority::Increment => &self.increments,
         };
         // This cannot fail, because the semaphore is never closed.
-        StreamPermit { _permit: Arc::clone(semaphore).acquire_owned().await.ok() }
+        Arc::clone(semaphore).acquire_owned().await.ok()
     }
 }
 
@@ -116,7 +95,7 @@ pub(crate) async fn wait_for_permit(
     };
     tokio::select! {
         turn = limits.acquire(kind()) => turn,
-        () = is_final_increment => StreamPermit { _permit: None },
+        () = is_final_increment => None,
     }
 }
 

@@ -174,7 +174,7 @@ async fn number_of_incoming_streams_is_limited() {
     let daemon = &lab.nodes[1].daemon.local_node();
     let mut permits = Vec::new();
     for _ in 0..FULL_MAX {
-        permits.push(daemon.agent.stream_limiter.incoming().acquire(StreamPriority::Full).await);
+        permits.push(daemon.agent.stream_limiter.incoming.acquire(StreamPriority::Full).await);
     }
     let wire = futures_util::stream::pending::<Result<bytes::Bytes, std::io::Error>>;
     let (offer, idle) = (offer(&lab, 77), Duration::from_millis(50));
@@ -199,7 +199,7 @@ async fn queue_stream() -> (Lab, Vec<StreamPermit>, JoinHandle<Option<BoxError>>
     let daemon = lab.nodes[0].daemon.local_node();
     let mut permits = Vec::new();
     for _ in 0..FULL_MAX {
-        permits.push(daemon.agent.stream_limiter.outgoing().acquire(StreamPriority::Full).await);
+        permits.push(daemon.agent.stream_limiter.outgoing.acquire(StreamPriority::Full).await);
     }
     let sending = tokio::spawn(async move {
         scrapd::grains::transfer::send(&daemon, grain, NodeId(2), None, Guid(1)).await.err()

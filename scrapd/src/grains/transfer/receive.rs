@@ -122,10 +122,10 @@ async fn wait_for_permit(
     kind: StreamPriority,
     time_limit: Duration,
 ) -> Result<StreamPermit, ReceiveError> {
-    let limits = local.agent.stream_limiter.incoming();
+    let limits = &local.agent.stream_limiter.incoming;
     let why = limits.wait_reason(kind).unwrap_or_default();
     let turn =
-        stream_limiter::wait_for_permit(&local.consensus, &limits, grain, local.me, offer.from);
+        stream_limiter::wait_for_permit(&local.consensus, limits, grain, local.me, offer.from);
     let taken = tokio::time::timeout(time_limit, turn).await;
     taken.map_err(|_| ReceiveError(format!("the stream of grain {grain} cannot start yet: {why}")))
 }

@@ -127,12 +127,12 @@ async fn wait_for_permit(
 ) -> StreamPermit {
     let traffic =
         local.consensus.read(|cluster| stream_priority(cluster.grains.get(&grain), node, from));
-    let limits = local.agent.stream_limiter.outgoing();
+    let limits = &local.agent.stream_limiter.outgoing;
     let waits = |why: Option<String>| {
         local.agent.with(|state| state.streams.entry((grain, node)).or_default().waits = why);
     };
     waits(limits.wait_reason(traffic));
-    let turn = stream_limiter::wait_for_permit(&local.consensus, &limits, grain, node, from).await;
+    let turn = stream_limiter::wait_for_permit(&local.consensus, limits, grain, node, from).await;
     waits(None);
     turn
 }

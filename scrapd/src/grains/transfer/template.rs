@@ -45,7 +45,7 @@ pub async fn offer_template(
     caller: (NodeId, StreamId),
 ) -> Result<Body, BoxError> {
     let to = sealed_snapshot(&local, template).await?;
-    let turn = if is_needed { Some(wait_for_permit(&local).await?) } else { None };
+    let turn = if is_needed { wait_for_permit(&local).await? } else { None };
     let (out, mut wire) = mpsc::channel(FRAMES);
     let out = Pacer::new(&local.peers, caller, out, frames::IDLE);
     let id = DatasetId::Template(template);
@@ -67,7 +67,7 @@ pub async fn offer_template(
 
 /// Waits until the number of outgoing streams permits another one.
 async fn wait_for_permit(local: &LocalNode) -> Result<StreamPermit, BoxError> {
-    let limits = local.agent.stream_limiter.outgoing();
+    let limits = &local.agent.stream_limiter.outgoing;
     let turn = tokio::time::timeout(TURN, limits.acquire(StreamPriority::Full)).await;
     turn.map_err(|_| limits.wait_reason(StreamPriority::Full).unwrap_or_default().into())
 }
@@ -88,8 +88,8 @@ where
     S: Stream<Item = Result<Bytes, E>> + Unpin + Send,
     E: std::error::Error + Send + Sync + 'static,
 {
-    let limits = local.agent.stream_limiter.incoming();
-    let _turn = if is_needed { Some(limits.acquire(StreamPriority::Full).await) } else { None };
+    let limits = &local.agent.stream_limiter.incoming;
+    let _turn = if is_needed { limits.acquire(StreamPriority::Full).await } else { None };
     let (mut pipe, mut end) = tokio::io::duplex(PIPE);
     let unwrapped = async move {
         let result = frames::read_frames(wire, &mut pipe, idle).await;
