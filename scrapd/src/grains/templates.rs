@@ -202,36 +202,45 @@ struct Sealed {
     arch: String,
 }
 
-/// Adds a sealed template to the cluster. Removes it if that or an earlier step has failed.
+/// Adds a sealed template to the cluster. Removes it if that or an earlier step has failed, unless the cluster did not
+/// answer and may have added it.
 async fn add_or_remove(
     local: &LocalNode,
     template: TemplateId,
-    import: Import,
+    Import { name, description, by, .. }: Import,
     sealed: Result<Sealed, ImportError>,
 ) -> Result<(), ImportError> {
-    let datasets = &local.host.datasets;
-    let reported = match sealed {
-        Ok(sealed) => report_template(local, template, import, sealed).await,
-        Err(error) => Err(RegisterError::Surely(error)),
+    let Sealed { guid, os, arch } = match sealed {
+        Ok(sealed) => sealed,
+        Err(error) => return Err(abandon(local, template, error).await),
     };
-    match reported {
-        Ok(()) => Ok(()),
-        Err(RegisterError::Perhaps(error)) => Err(error),
-        Err(RegisterError::Surely(error)) => {
-            if let Err(left) = datasets.destroy(DatasetId::Template(template)).await {
-                tracing::warn!(%template, error = chain(&left), "cannot remove an incomplete template");
-            }
-            Err(error)
-        }
+    let size = match local.host.datasets.get(DatasetId::Template(template)).await {
+        Ok(dataset) => dataset.map(|dataset| dataset.used).unwrap_or_default(),
+        Err(error) => return Err(abandon(local, template, error.into()).await),
+    };
+    let node = local.me;
+    let command = Command::AddTemplate { template, name, guid, size, arch, os, description, node };
+    let proposal = Proposal { by: Some(by), ..Proposal::own(clock::wall(), command) };
+    // The agent must have a record of the template before the cluster has one. Otherwise it would immediately report
+    // the template as missing here.
+    local.agent.with(|state| state.apply_update(Update::Template(template, Some(guid))));
+    let unknown = |error: ProposeError| ImportError::Failed { source: error.into() };
+    let committed = local.consensus.propose(proposal).await.map_err(unknown)?;
+    if let Err(refusal) = committed.outcome {
+        local.agent.with(|state| state.apply_update(Update::Template(template, None)));
+        return Err(abandon(local, template, refusal.into()).await);
     }
+    // Then the next request to this node finds the template.
+    local.wait_applied(committed.index).await;
+    Ok(())
 }
 
-/// Why the cluster did not add a template.
-enum RegisterError {
-    /// It did not add the template, and will not.
-    Surely(ImportError),
-    /// It did not answer, and may have added the template.
-    Perhaps(ImportError),
+/// Removes a template whose import has failed with this error, and returns the error.
+async fn abandon(local: &LocalNode, template: TemplateId, error: ImportError) -> ImportError {
+    if let Err(left) = local.host.datasets.destroy(DatasetId::Template(template)).await {
+        tracing::warn!(%template, error = chain(&left), "cannot remove an incomplete template");
+    }
+    error
 }
 
 /// Writes the files of a template, and seals it. Its platform is `os` and `arch` unless the files show another one.
@@ -275,33 +284,6 @@ async fn unpack(
     let work = tokio::task::spawn_blocking(move || image::unpack(input, &folder, &arch));
     let unpacked = work.await.map_err(|error| ImportError::Failed { source: error.into() })?;
     Ok(unpacked?)
-}
-
-async fn report_template(
-    local: &LocalNode,
-    template: TemplateId,
-    import: Import,
-    Sealed { guid, os, arch }: Sealed,
-) -> Result<(), RegisterError> {
-    let dataset = local.host.datasets.get(DatasetId::Template(template)).await;
-    let dataset = dataset.map_err(|error| RegisterError::Surely(error.into()))?;
-    let Import { name, description, by, .. } = import;
-    let (size, node) = (dataset.map(|dataset| dataset.used).unwrap_or_default(), local.me);
-    let command = Command::AddTemplate { template, name, guid, size, arch, os, description, node };
-    let proposal = Proposal { by: Some(by), ..Proposal::own(clock::wall(), command) };
-    // The agent must have a record of the template before the cluster has one. Otherwise it would immediately report
-    // the template as missing here.
-    local.agent.with(|state| state.apply_update(Update::Template(template, Some(guid))));
-    let unknown = |error: ProposeError| ImportError::Failed { source: error.into() };
-    let committed =
-        local.consensus.propose(proposal).await.map_err(unknown).map_err(RegisterError::Perhaps)?;
-    if let Err(refusal) = committed.outcome {
-        local.agent.with(|state| state.apply_update(Update::Template(template, None)));
-        return Err(RegisterError::Surely(refusal.into()));
-    }
-    // Then the next request to this node finds the template.
-    local.wait_applied(committed.index).await;
-    Ok(())
 }
 
 /// Fetches a template from a node that has it. Limits the transfer rate while no grain of this node needs the template.
