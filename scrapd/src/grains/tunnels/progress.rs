@@ -16,7 +16,7 @@ const RECONNECT_AFTER: Span = Span::from_secs(25);
 /// A fault is reported when it has lasted for this time.
 const PATIENCE: Span = Span::from_secs(30);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Progress {
     began: BootTime,
     /// When the last handshake was begun. `None`: one is needed.
@@ -35,16 +35,7 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn new(now: BootTime) -> Self {
-        let unreached = (BTreeSet::new(), now);
-        Self {
-            began: now,
-            handshake: None,
-            received: 0,
-            response: None,
-            is_open: false,
-            unreached,
-            error: None,
-        }
+        Self { began: now, unreached: (BTreeSet::new(), now), ..Self::default() }
     }
 
     pub(super) fn has_response(&self) -> bool {
