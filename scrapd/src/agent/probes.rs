@@ -291,29 +291,20 @@ async fn discard_output<R: tokio::io::AsyncRead + Unpin>(pipe: &mut Option<R>) {
 }
 
 /// Sends one HTTP request. Does not use an HTTP client, because its connection pool would keep the grain busy.
-async fn http_answers(stream: TcpStream, host: SocketAddr, path: &str) -> Result<(), String> {
-    let status = http_status(stream, host, path).await.map_err(|error| error.to_string())?;
-    match status {
-        Some(status) if (100..400).contains(&status) => Ok(()),
-        Some(status) => Err(format!("status {status}")),
-        None => Err("the answer is not HTTP".to_owned()),
-    }
-}
-
-async fn http_status(
-    mut stream: TcpStream,
-    host: SocketAddr,
-    path: &str,
-) -> io::Result<Option<u16>> {
+async fn http_answers(mut stream: TcpStream, host: SocketAddr, path: &str) -> Result<(), String> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: {host}\r\nuser-agent: scrapd-health\r\nconnection: close\r\n\r\n"
     );
-    stream.write_all(request.as_bytes()).await?;
+    stream.write_all(request.as_bytes()).await.map_err(|error| error.to_string())?;
     let mut head = [0_u8; 12];
-    stream.read_exact(&mut head).await?;
+    stream.read_exact(&mut head).await.map_err(|error| error.to_string())?;
     // The status in `HTTP/1.1 200`.
     let status = std::str::from_utf8(head.get(9..12).unwrap_or_default()).ok();
-    Ok(status.and_then(|digits| digits.parse::<u16>().ok()))
+    match status.and_then(|digits| digits.parse::<u16>().ok()) {
+        Some(100..400) => Ok(()),
+        Some(status) => Err(format!("status {status}")),
+        None => Err("the answer is not HTTP".to_owned()),
+    }
 }
 
 #[cfg(test)]
