@@ -41,11 +41,11 @@ impl Config {
     /// # Errors
     /// Returns all errors together, in the order of the file.
     pub fn load(path: &Path) -> Result<Self, BadConfig> {
-        let bytes = std::fs::read(path)
-            .map_err(|error| BadConfig::with_fault(path, fault::unreadable_file(&error)))?;
-        let text = decode_text(&bytes)
-            .map_err(|error| BadConfig::with_fault(path, fault::wrong_encoding(&error)))?;
-        Self::parse(&text).map_err(|faults| BadConfig { path: path.to_owned(), faults })
+        let bad = |faults| BadConfig { path: path.to_owned(), faults };
+        let bytes =
+            std::fs::read(path).map_err(|error| bad(vec![fault::unreadable_file(&error)]))?;
+        let text = decode_text(&bytes).map_err(|error| bad(vec![fault::wrong_encoding(&error)]))?;
+        Self::parse(&text).map_err(bad)
     }
 
     /// Returns a warning with a hint if the settings are valid, but lose data.

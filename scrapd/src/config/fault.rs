@@ -1,6 +1,6 @@
 //! The errors of a configuration, as operators read them. Each one contains the line and a hint.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::{fmt, io};
 
 use scrap_schema::problem::FieldError;
@@ -88,13 +88,6 @@ pub struct BadConfig {
     pub path: PathBuf,
     /// The errors, in the order of the file.
     pub faults: Vec<ConfigFault>,
-}
-
-impl BadConfig {
-    /// Creates the error for a file with one problem.
-    pub(super) fn with_fault(path: &Path, fault: ConfigFault) -> Self {
-        Self { path: path.to_owned(), faults: vec![fault] }
-    }
 }
 
 impl fmt::Display for BadConfig {
