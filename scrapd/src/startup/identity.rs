@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::config::Config;
-use crate::data_dir::{DataDir, DataDirError};
+use crate::data_dir::DataDir;
 use crate::trust::CertificateSubject;
 
 /// Name of the identity file in the data folder.
@@ -192,13 +192,9 @@ impl NodeIdentity {
     ///
     /// # Errors
     /// Returns an error if the file cannot be written.
-    pub(crate) fn write(&self, data_dir: &DataDir) -> Result<(), DataDirError> {
-        let text = serde_json::to_string_pretty(self).map_err(|error| DataDirError::Io {
-            what: "write",
-            path: data_dir.path().join(FILE),
-            source: error.into(),
-        })?;
-        data_dir.write(FILE, &format!("{text}\n"))
+    pub(crate) fn write(&self, data_dir: &DataDir) -> anyhow::Result<()> {
+        let text = serde_json::to_string_pretty(self)?;
+        Ok(data_dir.write(FILE, &format!("{text}\n"))?)
     }
 }
 
