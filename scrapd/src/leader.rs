@@ -106,14 +106,13 @@ pub fn record_not_ready(
 
 /// Runs the leader's loop whenever this node leads, until `shutdown` is cancelled.
 pub async fn run(
-    consensus: Consensus,
-    me: NodeId,
     memory: LeaderState,
     fence_dirs: FenceDirs,
     certificates: CertificateManager,
     last_contact: impl Fn() -> Option<LeaderContact>,
     shutdown: CancellationToken,
 ) {
+    let (consensus, me) = (certificates.consensus.clone(), certificates.me);
     let leader = Leader { consensus, memory, me, fence_dirs: fence_dirs.into() };
     let Leader { consensus, memory, .. } = &leader;
     let mut leadership = consensus.leadership();

@@ -157,8 +157,6 @@ async fn run_node(
     core.spawn(notes.report_entries(daemon.me, consensus.clone(), stop.tasks.clone()));
     let agent = local.agent.clone();
     let leader = core.spawn(leader::run(
-        consensus.clone(),
-        identity.node,
         daemon.leader.clone(),
         daemon.fence.clone(),
         daemon.certificates.clone(),
