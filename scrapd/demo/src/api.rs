@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Client, Method, Response};
+use reqwest::{Client, Method, RequestBuilder};
 use scrap_schema::api::{ClusterView, HEADER_IDEMPOTENCY_KEY, TokenMade};
 use scrap_schema::id::Name;
 use scrap_schema::problem::Problem;
@@ -27,28 +27,6 @@ pub(super) struct DemoClient {
     nodes: Vec<(Name, Client)>,
 }
 
-/// A request.
-#[derive(Debug, Clone)]
-pub(super) struct DemoCall<'a> {
-    method: Method,
-    path: &'a str,
-    /// Media type and text.
-    body: Option<(&'static str, String)>,
-    /// The idempotency key. With it, the request has only one effect, even if several nodes receive it.
-    key: Option<String>,
-}
-
-impl<'a> DemoCall<'a> {
-    pub(super) fn get(path: &'a str) -> Self {
-        Self { method: Method::GET, path, body: None, key: None }
-    }
-
-    pub(super) fn post(path: &'a str, media: &'static str, body: String) -> Self {
-        let key = Some(Uuid::now_v7().to_string());
-        Self { method: Method::POST, path, body: Some((media, body)), key }
-    }
-}
-
 impl DemoClient {
     /// Creates the clients for the nodes of a demo.
     pub(super) fn of(layout: &Layout) -> anyhow::Result<Self> {
@@ -64,28 +42,19 @@ impl DemoClient {
         Self { nodes: self.nodes.iter().filter(|(node, _)| node == name).cloned().collect() }
     }
 
-    async fn send(http: &Client, call: &DemoCall<'_>) -> reqwest::Result<Response> {
-        let url = format!("http://localhost{}", call.path);
-        let mut request = http.request(call.method.clone(), url).timeout(REQUEST_TIMEOUT);
-        if let Some((media, text)) = &call.body {
-            request = request.header(CONTENT_TYPE, *media).body(text.clone());
-        }
-        if let Some(key) = &call.key {
-            request = request.header(HEADER_IDEMPOTENCY_KEY, key);
-        }
-        request.send().await
-    }
-
     /// Returns the response of the first node that gives one. If the node rejects the request, the error contains its
-    /// reason.
-    pub(super) async fn send_to_any<T: DeserializeOwned>(
+    /// reason. `complete` adds the headers and the body.
+    async fn send_to_any<T: DeserializeOwned>(
         &self,
-        call: &DemoCall<'_>,
+        method: Method,
+        path: &str,
+        complete: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> anyhow::Result<T> {
-        let request_line = || format!("{} {}", call.method, call.path);
+        let request_line = || format!("{method} {path}");
         let mut failures = Vec::new();
         for (server, http) in &self.nodes {
-            let response = match Self::send(http, call).await {
+            let request = http.request(method.clone(), format!("http://localhost{path}"));
+            let response = match complete(request).timeout(REQUEST_TIMEOUT).send().await {
                 Ok(response) => response,
                 Err(error) => {
                     failures.push(format!("{server}: {error}"));
@@ -115,13 +84,28 @@ impl DemoClient {
     pub(super) async fn invitation(&self, name: &Name, limit: Duration) -> anyhow::Result<String> {
         self.wait_for("/v1/cluster", limit, |_: ClusterView| Ok(())).await?;
         let body = json!({ "name": name, "role": "join", "node": { "name": name } });
-        let call = DemoCall::post("/v1/tokens", "application/json", body.to_string());
-        let token: TokenMade = self.send_to_any(&call).await?;
+        let token: TokenMade =
+            self.post("/v1/tokens", "application/json", body.to_string()).await?;
         Ok(token.pass)
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        self.send_to_any(&DemoCall::get(path)).await
+        self.send_to_any(Method::GET, path, |request| request).await
+    }
+
+    pub(super) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        media: &str,
+        body: String,
+    ) -> anyhow::Result<T> {
+        // With the idempotency key, the request has only one effect, even if several nodes receive it.
+        let key = Uuid::now_v7().to_string();
+        let complete = |request: RequestBuilder| {
+            let request = request.header(CONTENT_TYPE, media).body(body.clone());
+            request.header(HEADER_IDEMPOTENCY_KEY, &key)
+        };
+        self.send_to_any(Method::POST, path, complete).await
     }
 
     /// Repeats a request until `enough` accepts the response. After the time limit, the error contains what was
@@ -146,13 +130,9 @@ impl DemoClient {
         }
     }
 
-    /// Waits until all nodes of the demo are voters and online.
-    pub(super) async fn wait_for_all(
-        &self,
-        layout: &Layout,
-        limit: Duration,
-    ) -> anyhow::Result<()> {
-        let all = layout.nodes.len();
+    /// Waits until all nodes of this client are voters and online.
+    pub(super) async fn wait_for_all(&self, limit: Duration) -> anyhow::Result<()> {
+        let all = self.nodes.len();
         self.wait_for("/v1/cluster", limit, |view: ClusterView| {
             let voters = view.voters.len();
             let online = usize::try_from(view.nodes_online.unwrap_or(0)).unwrap_or(usize::MAX);

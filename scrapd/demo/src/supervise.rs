@@ -93,7 +93,7 @@ pub(super) fn is_locked(layout: &Layout) -> bool {
 /// Waits until all nodes are online, and the supervisor has seen it. Before that, it takes the exit of a node for a
 /// failed start, and stops all nodes.
 pub(super) async fn wait_until_ready(layout: &Layout) -> anyhow::Result<()> {
-    DemoClient::of(layout)?.wait_for_all(layout, READY).await?;
+    DemoClient::of(layout)?.wait_for_all(READY).await?;
     let path = layout.dir.join("lock");
     while std::fs::metadata(&path).is_ok_and(|about| about.len() == 0) {
         if !is_locked(layout) {
@@ -137,7 +137,7 @@ async fn start(layout: &Layout, children: &mut JoinSet<NodeExit>) -> anyhow::Res
         watch(children, node, spawn(node)?);
     }
     tokio::select! {
-        ready = api.wait_for_all(layout, READY) => ready,
+        ready = api.wait_for_all(READY) => ready,
         Some(Ok((name, _))) = children.join_next() => {
             bail!("node {name} has exited, {}", log_tail(layout.node(&name)?))
         }

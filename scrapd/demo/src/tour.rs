@@ -18,7 +18,7 @@ use scrap_schema::operation::OperationState;
 use scrap_schema::unit::Span;
 use uuid::Uuid;
 
-use super::api::{DemoCall, DemoClient};
+use super::api::DemoClient;
 use super::layout::Layout;
 use super::supervise::kill_node;
 use super::{ports, verbs};
@@ -55,7 +55,7 @@ pub(super) async fn tour(layout: &Layout) -> anyhow::Result<()> {
         let message = format!("no demo is running in `{}`: {error:#}", layout.dir.display());
         return Err(error_with_hint(message, format!("start one with `{} up`", layout.command())));
     }
-    api.wait_for_all(layout, READY).await?;
+    api.wait_for_all(READY).await?;
     let url = format!("http://127.0.0.1:{}", layout.guestbook_port());
 
     print_line("1. Launch a grain: a small web site with a guestbook.");
@@ -118,8 +118,7 @@ async fn apply(api: &DemoClient, layout: &Layout) -> anyhow::Result<()> {
         ports::check_guestbook(layout)?;
     }
     let manifests = format!("{POLICY}---\n{}", GUESTBOOK.replace(PORT, &port.to_string()));
-    let question = DemoCall::post("/v1/apply", "application/yaml", manifests);
-    let applied: ApplyView = api.send_to_any(&question).await?;
+    let applied: ApplyView = api.post("/v1/apply", "application/yaml", manifests).await?;
     for item in &applied.items {
         let (kind, action) =
             (item.kind.to_lowercase(), format!("{:?}", item.action).to_lowercase());
@@ -161,16 +160,14 @@ async fn upload(url: &str) -> anyhow::Result<()> {
 async fn migrate(api: &DemoClient, visitor: &Visitor) -> anyhow::Result<MigrationReport> {
     let path = format!("{GRAIN}/migrate");
     let body = |dry_run| serde_json::to_string(&MigrateBody { dry_run, ..MigrateBody::default() });
-    let dry = DemoCall::post(&path, "application/json", body(true)?);
-    let plan: DryRun = api.send_to_any(&dry).await?;
+    let plan: DryRun = api.post(&path, "application/json", body(true)?).await?;
     plan.steps.iter().for_each(|step| print_line(format!("   plan: {step}")));
     if let Some(ms) = plan.expected_downtime_ms {
         print_line(format!("   plan: expected downtime about {}", Span::from_ms(ms).rounded()));
     }
     let from = node(&api.get(GRAIN).await?)?;
     let began = clock::boot_time();
-    let begin = DemoCall::post(&path, "application/json", body(false)?);
-    let operation: OperationView = api.send_to_any(&begin).await?;
+    let operation: OperationView = api.post(&path, "application/json", body(false)?).await?;
     let done = finish(api, &operation).await?;
     let ended = visitor.wait_for_answers(10, READY).await?;
     let ledger = visitor.ledger();

@@ -43,7 +43,7 @@ pub(super) async fn up(layout: &Layout) -> anyhow::Result<()> {
                 restart(layout, &node.name).await?;
             }
         }
-        DemoClient::of(layout)?.wait_for_all(layout, READY).await?;
+        DemoClient::of(layout)?.wait_for_all(READY).await?;
         print_next_steps(layout);
         return Ok(());
     }
