@@ -1,5 +1,6 @@
 //! Directories, ports and configurations of the three nodes of a demo. It starts no processes.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -244,8 +245,8 @@ impl DemoNode {
             name: &self.name,
             on_shutdown: "stop",
             catalogue: std::env::var("SCRAP_CATALOGUE").ok(),
-            labels: NodeLabels { zone: format!("zone-{}", self.name) },
-            listen: ListenAddresses { api: self.api, peer: self.peer },
+            labels: BTreeMap::from([("zone", format!("zone-{}", self.name))]),
+            listen: BTreeMap::from([("api", self.api), ("peer", self.peer)]),
         };
         toml::to_string(&settings).context("cannot write the configuration of a node")
     }
@@ -259,19 +260,8 @@ struct NodeConfig<'a> {
     name: &'a Name,
     on_shutdown: &'static str,
     catalogue: Option<String>,
-    labels: NodeLabels,
-    listen: ListenAddresses,
-}
-
-#[derive(Serialize)]
-struct NodeLabels {
-    zone: String,
-}
-
-#[derive(Serialize)]
-struct ListenAddresses {
-    api: SocketAddr,
-    peer: SocketAddr,
+    labels: BTreeMap<&'static str, String>,
+    listen: BTreeMap<&'static str, SocketAddr>,
 }
 
 #[cfg(test)]
