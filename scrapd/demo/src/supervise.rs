@@ -39,16 +39,13 @@ pub(super) async fn foreground(layout: &Layout) -> anyhow::Result<()> {
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut children = JoinSet::new();
     let started = tokio::select! {
-        started = start(layout, &mut children) => started.map(|()| true),
+        started = start(layout, &mut children) => started.and_then(|()| {
+            lock.write_all(b"ready\n").context("cannot write the lock of the demo")?;
+            Ok(true)
+        }),
         _ = terminate.recv() => Ok(false),
         _ = interrupt.recv() => Ok(false),
     };
-    let started = started.and_then(|is_ready| {
-        if is_ready {
-            lock.write_all(b"ready\n").context("cannot write the lock of the demo")?;
-        }
-        Ok(is_ready)
-    });
     if matches!(started, Ok(true)) {
         print_next_steps(layout);
         loop {

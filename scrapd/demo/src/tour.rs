@@ -7,7 +7,7 @@ mod visitor;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use scrap_host::os::clock;
 use scrap_schema::api::{
     ApplyView, ClusterView, DryRun, GrainState, GrainView, MigrateBody, NodeState, NodeView,
@@ -101,10 +101,8 @@ pub(super) async fn tour(layout: &Layout) -> anyhow::Result<()> {
     print_line(report.text());
     let broken = report.violations();
     super::supervise::print_next_steps(layout);
-    match broken.len() {
-        0 => Ok(()),
-        _ => bail!("the cluster violated its guarantees:\n  {}", broken.join("\n  ")),
-    }
+    ensure!(broken.is_empty(), "the cluster violated its guarantees:\n  {}", broken.join("\n  "));
+    Ok(())
 }
 
 fn node(grain: &GrainView) -> anyhow::Result<Name> {
