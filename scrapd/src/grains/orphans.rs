@@ -29,11 +29,7 @@ pub enum OrphanError {
     InUse,
     /// Any other error.
     #[error("cannot read the orphan")]
-    Failed {
-        /// The cause.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
+    Failed(#[source] DatasetError),
 }
 
 impl From<DatasetError> for OrphanError {
@@ -41,7 +37,7 @@ impl From<DatasetError> for OrphanError {
         if matches!(error.cause, Cause::Missing) {
             return Self::NotHere;
         }
-        Self::Failed { source: error.into() }
+        Self::Failed(error)
     }
 }
 
