@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use scrap_host::os::machine;
 use scrap_host::os::priority::{self, Priority};
 use scrap_host::os::tmpfs::ignore_not_found;
-use scrap_host::os::{clock, machine};
 use scrap_schema::node::{NodeFacts, NodeRole};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
@@ -284,7 +284,6 @@ async fn assemble(
     let daemon = Arc::new(Daemon {
         me: identity.node,
         name: identity.name.clone(),
-        cluster_id: identity.cluster_id,
         peers: certificates.peers.clone(),
         host_needs: config.host_needs(certificates.files.disk_key().is_some()),
         certificates,
@@ -300,7 +299,6 @@ async fn assemble(
         catalogue: config.catalogue.clone(),
         dashboard_name: config.dashboard.as_ref().map(|it| it.name.clone()),
         log_dir: config.log_dir(),
-        started: clock::boot_time(),
         addresses: config.advertise.clone(),
         shutdown,
     });

@@ -309,7 +309,6 @@ impl Node {
         let daemon = Arc::new(Daemon {
             me,
             name: format!("n{number}").parse().unwrap(),
-            cluster_id: CLUSTER,
             certificates,
             consensus: consensus.clone(),
             leader: leader::LeaderState::default(),
@@ -330,7 +329,6 @@ impl Node {
             catalogue: CATALOGUE.parse().unwrap(),
             log_dir: root.join(format!("{number}/log")),
             host_needs: Default::default(),
-            started: clock::boot_time(),
             addresses,
             shutdown: stop.clone(),
         });

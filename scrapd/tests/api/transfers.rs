@@ -55,7 +55,7 @@ async fn silent_sender(node: &Node, grain: GrainId, offer: &OfferBody) -> TcpStr
     );
     tokio::spawn(api::serve(api_listener, router, node.daemon.shutdown.clone()));
     let offer = serde_json::to_string(offer).unwrap();
-    let cluster = node.daemon.cluster_id;
+    let cluster = node.daemon.certificates.cluster;
     let head = format!(
         "POST /peer/streams/{grain} HTTP/1.1\r\nhost: x\r\nx-scrap-cluster: {cluster}\r\n{HEADER_OFFER}: {offer}\r\n\
          transfer-encoding: chunked\r\n\r\n4\r\n\0\0\0\x09\r\n"
@@ -100,7 +100,7 @@ async fn receiver_records_snapshot_when_sender_dies_before_response() {
     });
     let offer = serde_json::to_string(&offer(&lab, to.0)).unwrap();
     let request = Request::post(format!("/peer/streams/{grain}"))
-        .header("x-scrap-cluster", daemon.cluster_id.to_string())
+        .header("x-scrap-cluster", daemon.certificates.cluster.to_string())
         .header(HEADER_OFFER, offer)
         .extension(Caller::Node(NodeId(1), 0))
         .body(Body::from_stream(body))

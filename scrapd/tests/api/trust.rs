@@ -28,14 +28,14 @@ async fn send_from_node(
     let client = consensus.trust().client().unwrap().build().unwrap();
     let url = scrap_wire::node_url(Some(NodeId(1)), &lab.nodes[0].daemon.addresses.peer).unwrap();
     let request = with(client.request(method, format!("{url}{path}")));
-    let cluster = lab.nodes[0].daemon.cluster_id.to_string();
+    let cluster = lab.nodes[0].daemon.certificates.cluster.to_string();
     let answer = request.header("x-scrap-cluster", cluster).send().await.unwrap();
     (answer.status().as_u16(), answer.text().await.unwrap())
 }
 
 /// Returns the subject in the certificate of this node.
 fn subject(daemon: &Daemon) -> CertificateSubject {
-    let (cluster, node, name) = (daemon.cluster_id, daemon.me, daemon.name.clone());
+    let (cluster, node, name) = (daemon.certificates.cluster, daemon.me, daemon.name.clone());
     CertificateSubject { cluster, generation: 0, node, name, ip_addresses: Vec::new() }
 }
 
@@ -109,7 +109,7 @@ async fn peer_endpoint_rejects_tokens() {
         (Method::POST, "/raft/propose"),
     ] {
         let asked = client.request(method, format!("{url}{path}"));
-        let asked = asked.header("x-scrap-cluster", daemon.cluster_id.to_string());
+        let asked = asked.header("x-scrap-cluster", daemon.certificates.cluster.to_string());
         let answer = asked.header("x-scrap-hop", "1").send().await.unwrap();
         assert_eq!(answer.status().as_u16(), 401, "{path}: {}", answer.text().await.unwrap());
     }

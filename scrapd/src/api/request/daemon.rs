@@ -5,9 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use scrap_host::os::fence::FenceDirs;
-use scrap_schema::id::{ClusterId, Name, NodeId};
+use scrap_schema::id::{Name, NodeId};
 use scrap_schema::node::{Addresses, NodeFacts};
-use scrap_schema::time::BootTime;
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::Renewer;
@@ -28,8 +27,6 @@ pub struct Daemon {
     pub me: NodeId,
     /// The name with which this node has joined.
     pub name: Name,
-    /// The id of its cluster.
-    pub cluster_id: ClusterId,
     /// Keeps the keys and certificates of this node up to date.
     pub certificates: CertificateManager,
     /// The replicated state, and the proposals to change it.
@@ -60,8 +57,6 @@ pub struct Daemon {
     pub log_dir: PathBuf,
     /// What its configuration requires of the machine.
     pub host_needs: scrap_host::os::checks::HostNeeds,
-    /// When the daemon started.
-    pub started: BootTime,
     /// The addresses under which other nodes reach this one.
     pub addresses: Addresses,
     /// Ends the daemon.
