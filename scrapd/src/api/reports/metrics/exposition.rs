@@ -7,15 +7,6 @@ use scrap_schema::time::Timestamp;
 
 use crate::consensus::statistics::Histogram;
 
-/// The type of a metric.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum MetricType {
-    /// It only increases, or begins again at 0.
-    Counter,
-    /// It can have any value.
-    Gauge,
-}
-
 /// The value of a metric for one set of labels.
 #[derive(Debug)]
 pub(super) struct Sample {
@@ -62,21 +53,11 @@ pub(super) struct Exposition {
 
 impl Exposition {
     /// Adds a metric with all its samples. Without samples it is left out.
-    pub(super) fn add(
-        &mut self,
-        name: &str,
-        of: MetricType,
-        help: &str,
-        samples: impl IntoIterator<Item = Sample>,
-    ) {
+    fn add(&mut self, name: &str, of: &str, help: &str, samples: impl IntoIterator<Item = Sample>) {
         let mut samples = samples.into_iter().peekable();
         if samples.peek().is_none() {
             return;
         }
-        let of = match of {
-            MetricType::Counter => "counter",
-            MetricType::Gauge => "gauge",
-        };
         self.text.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {of}\n"));
         for Sample { labels, value } in samples {
             self.text.push_str(&format!("{name}{labels} {value}\n"));
@@ -85,7 +66,17 @@ impl Exposition {
 
     /// Adds a gauge with all its samples.
     pub(super) fn gauge(&mut self, name: &str, help: &str, all: impl IntoIterator<Item = Sample>) {
-        self.add(name, MetricType::Gauge, help, all);
+        self.add(name, "gauge", help, all);
+    }
+
+    /// Adds a counter with all its samples. It only increases, or begins again at 0.
+    pub(super) fn counter(
+        &mut self,
+        name: &str,
+        help: &str,
+        all: impl IntoIterator<Item = Sample>,
+    ) {
+        self.add(name, "counter", help, all);
     }
 
     /// Adds a distribution of durations.
@@ -112,11 +103,11 @@ mod tests {
     #[test]
     fn metrics_have_a_header_and_samples() {
         let mut metrics = Exposition::default();
-        metrics.add("a_total", MetricType::Counter, "Number of a", [sample([], 7)]);
-        metrics.add("b", MetricType::Gauge, "Left out", []);
+        metrics.counter("a_total", "Number of a", [sample([], 7)]);
+        metrics.gauge("b", "Left out", []);
         let samples = [("x", 1_500), ("y", 20)]
             .map(|(node, ms)| sample([("grain", "web"), ("node", node)], seconds(ms)));
-        metrics.add("c_seconds", MetricType::Gauge, "Time of c", samples);
+        metrics.gauge("c_seconds", "Time of c", samples);
         assert_eq!(
             metrics.into_text(),
             "# HELP a_total Number of a\n# TYPE a_total counter\na_total 7\n\

@@ -5,7 +5,6 @@ use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DiskFacts, DiskHealth, PoolFacts, PoolMember, PoolState, Smart};
 use scrap_schema::unit::Bytes;
 
-use super::exposition::MetricType::{Counter, Gauge};
 use super::exposition::{Exposition, sample, seconds, unix_time};
 use crate::api::request::daemon::Daemon;
 
@@ -41,38 +40,33 @@ fn add_raft(metrics: &mut Exposition, daemon: &Daemon) {
     let consensus = &daemon.consensus;
     let leadership = *consensus.leadership().borrow();
     let index = consensus.read(|cluster| cluster.index);
-    let mut add = |name, of, help, value: u64| metrics.add(name, of, help, [sample([], value)]);
-    add("scrap_raft_is_leader", Gauge, "Whether this node leads", leadership.is_leader.into());
-    add("scrap_raft_term", Gauge, "Number of the last election", leadership.term);
-    add("scrap_raft_last_applied_index", Gauge, "Log index of the state of this node", index);
+    let mut add = |name, help, value: u64| metrics.gauge(name, help, [sample([], value)]);
+    add("scrap_raft_is_leader", "Whether this node leads", leadership.is_leader.into());
+    add("scrap_raft_term", "Number of the last election", leadership.term);
+    add("scrap_raft_last_applied_index", "Log index of the state of this node", index);
     let voters = u64::try_from(consensus.members().voters.len()).unwrap_or(u64::MAX);
-    add("scrap_raft_voters", Gauge, "Number of voters", voters);
+    add("scrap_raft_voters", "Number of voters", voters);
     let has_leader = consensus.live_leader().is_some();
     let help = "Whether this node has contact with a leader that a majority follows";
-    add("scrap_raft_quorum_ok", Gauge, help, has_leader.into());
+    add("scrap_raft_quorum_ok", help, has_leader.into());
 }
 
 /// Adds what has happened since the start of the daemon.
 fn add_statistics(metrics: &mut Exposition, daemon: &Daemon) {
     let counted = daemon.consensus.statistics();
     let help = "New leaders that this node has seen";
-    metrics.add(
-        "scrap_raft_leader_changes_total",
-        Counter,
-        help,
-        [sample([], counted.leader_changes)],
-    );
+    metrics.counter("scrap_raft_leader_changes_total", help, [sample([], counted.leader_changes)]);
     let help = "Time that this node took as the leader to commit an entry";
     metrics.add_histogram("scrap_raft_commit_duration_seconds", help, &counted.commits);
     let help = "Failovers in the whole cluster since the start of this daemon";
-    metrics.add("scrap_failovers_total", Counter, help, [sample([], counted.failovers)]);
+    metrics.counter("scrap_failovers_total", help, [sample([], counted.failovers)]);
     let help = "Time from the last contact with the failed node until the grain answered again";
     metrics.add_histogram("scrap_failover_duration_seconds", help, &counted.failover_durations);
     let fences = counted.fences.iter().map(|((node, method), count)| {
         let node = daemon.consensus.read(|cluster| cluster.node_name(*node));
         sample([("node", node.as_str()), ("method", *method)], count)
     });
-    metrics.add("scrap_fence_total", Counter, "Proofs that a node is stopped", fences);
+    metrics.counter("scrap_fence_total", "Proofs that a node is stopped", fences);
 }
 
 /// Adds when this node last reached the copies of its grains.
@@ -197,7 +191,7 @@ fn add_grains(metrics: &mut Exposition, node: &str, grains: &[RunningGrain]) {
         sample([("grain", grain.name.as_str()), ("node", node)], value)
     };
     let cpu = grains.iter().map(|it| labelled(it, &seconds(it.cpu_ms)));
-    metrics.add("scrap_grain_cpu_seconds_total", Counter, "Processor time since the start", cpu);
+    metrics.counter("scrap_grain_cpu_seconds_total", "Processor time since the start", cpu);
     let mut size = |name, help, value: fn(&RunningGrain) -> Bytes| {
         metrics.gauge(name, help, grains.iter().map(|it| labelled(it, &value(it).0)));
     };
@@ -207,5 +201,5 @@ fn add_grains(metrics: &mut Exposition, node: &str, grains: &[RunningGrain]) {
     size("scrap_grain_disk_quota_bytes", "Limit for the disk space", |it| it.disk_limit);
     let dropped = grains.iter().filter_map(|it| Some(labelled(it, &it.dropped_packets?)));
     let help = "Packets that the egress rules have dropped";
-    metrics.add("scrap_grain_egress_dropped_packets_total", Counter, help, dropped);
+    metrics.counter("scrap_grain_egress_dropped_packets_total", help, dropped);
 }

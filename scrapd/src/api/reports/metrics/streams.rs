@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::exposition::MetricType::{Counter, Gauge};
 use super::exposition::{Exposition, sample, seconds};
 use crate::api::request::daemon::Daemon;
 use crate::peer::traffic::Peer;
@@ -14,18 +13,18 @@ pub(super) fn add(metrics: &mut Exposition, daemon: &Daemon) {
         let named = |(node, peer)| Some((cluster.nodes.get(&node)?.name.clone(), peer));
         peers.into_iter().filter_map(named).collect()
     });
-    let mut add = |name, of, help, value: fn(&Peer) -> String| {
-        let samples = peers.iter().map(|(node, it)| sample([("peer", node.as_str())], value(it)));
-        metrics.add(name, of, help, samples);
+    let samples = |value: fn(&Peer) -> String| {
+        peers.iter().map(move |(node, it)| sample([("peer", node.as_str())], value(it)))
     };
     let help = "Data of streams to a node, after compression";
-    add("scrap_stream_sent_bytes_total", Counter, help, |peer| peer.sent.to_string());
+    metrics.counter("scrap_stream_sent_bytes_total", help, samples(|peer| peer.sent.to_string()));
     let help = "Data that compression has saved";
-    add("scrap_stream_saved_bytes_total", Counter, help, |peer| peer.saved.to_string());
+    metrics.counter("scrap_stream_saved_bytes_total", help, samples(|peer| peer.saved.to_string()));
     let help = "Time for which streams have waited for a configured limit";
-    add("scrap_stream_limited_seconds_total", Counter, help, |peer| in_seconds(peer.limited));
+    let limited = samples(|peer| in_seconds(peer.limited));
+    metrics.counter("scrap_stream_limited_seconds_total", help, limited);
     let help = "Time until a node acknowledged the last batch of a stream";
-    add("scrap_stream_delay_seconds", Gauge, help, |peer| in_seconds(peer.delay()));
+    metrics.gauge("scrap_stream_delay_seconds", help, samples(|peer| in_seconds(peer.delay())));
 }
 
 fn in_seconds(time: Duration) -> String {
