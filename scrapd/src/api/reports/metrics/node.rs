@@ -123,43 +123,28 @@ fn add_pools(metrics: &mut Exposition, pools: &[(Vec<(&str, &str)>, &PoolFacts)]
 }
 
 fn add_disks(metrics: &mut Exposition, node: &str, disks: &[DiskFacts]) {
-    let mut add = |name, help, label, values: fn(&DiskFacts) -> Vec<(&str, u64)>| {
-        let samples = disks.iter().flat_map(|disk| {
-            let [model, serial] =
-                [&disk.model, &disk.serial].map(|it| it.as_deref().unwrap_or_default());
-            values(disk).into_iter().map(move |(kind, value)| {
-                let id = disk.id.as_str();
-                sample(
-                    [
-                        ("node", node),
-                        ("disk", id),
-                        ("model", model),
-                        ("serial", serial),
-                        (label, kind),
-                    ],
-                    value,
-                )
-            })
-        });
-        metrics.gauge(name, help, samples);
+    let labelled = |disk: &DiskFacts, last: (&str, &str), value: u64| {
+        let [model, serial] =
+            [&disk.model, &disk.serial].map(|it| it.as_deref().unwrap_or_default());
+        let id = disk.id.as_str();
+        sample([("node", node), ("disk", id), ("model", model), ("serial", serial), last], value)
     };
-    add("scrap_disk_health", "1 for the health of the disk", "state", |disk| {
-        let all = [
-            ("good", DiskHealth::Good),
-            ("failing", DiskHealth::Failing),
-            ("unknown", DiskHealth::Unknown),
-        ];
-        all.map(|(word, health)| (word, u64::from(health == disk.health))).into()
+    let states = [
+        ("good", DiskHealth::Good),
+        ("failing", DiskHealth::Failing),
+        ("unknown", DiskHealth::Unknown),
+    ];
+    let states = disks.iter().flat_map(|disk| {
+        states.map(|(word, it)| labelled(disk, ("state", word), u64::from(it == disk.health)))
     });
-    add(
-        "scrap_disk_errors",
-        "Errors that ZFS counts, and defects that SMART counts",
-        "kind",
-        |disk| {
-            let errors = disk.member.iter().flat_map(PoolMember::errors);
-            errors.chain(disk.smart.iter().flat_map(Smart::defects)).collect()
-        },
-    );
+    metrics.gauge("scrap_disk_health", "1 for the health of the disk", states);
+    let errors = disks.iter().flat_map(|disk| {
+        let errors = disk.member.iter().flat_map(PoolMember::errors);
+        let errors = errors.chain(disk.smart.iter().flat_map(Smart::defects));
+        errors.map(move |(kind, count)| labelled(disk, ("kind", kind), count))
+    });
+    let help = "Errors that ZFS counts, and defects that SMART counts";
+    metrics.gauge("scrap_disk_errors", help, errors);
 }
 
 fn running_grains(daemon: &Daemon) -> Vec<RunningGrain> {
