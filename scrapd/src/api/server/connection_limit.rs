@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::keyed_semaphore::{KeyedSemaphore, Permit};
@@ -17,9 +18,8 @@ use super::keyed_semaphore::{KeyedSemaphore, Permit};
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionLimiter {
     waiting: Arc<Mutex<EvictableConnections>>,
-    kept: KeyedSemaphore<String>,
-    all_kept: KeyedSemaphore<()>,
-    most_kept: usize,
+    kept: KeyedSemaphore,
+    all_kept: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -68,19 +68,14 @@ struct SlotInner {
     limiter: ConnectionLimiter,
     number: u64,
     shown_out: CancellationToken,
-    kept: OnceLock<(Permit<String>, Permit<()>)>,
+    kept: OnceLock<(Permit, OwnedSemaphorePermit)>,
 }
 
 impl ConnectionLimiter {
     /// Creates a limiter for this number of connections. Accounts can protect three quarters of them.
     pub(crate) fn with_capacity(capacity: usize) -> Self {
-        let most_kept = capacity - capacity.div_ceil(4);
-        Self {
-            waiting: Arc::default(),
-            kept: KeyedSemaphore::default(),
-            all_kept: KeyedSemaphore::default(),
-            most_kept,
-        }
+        let all_kept = Arc::new(Semaphore::new(capacity - capacity.div_ceil(4)));
+        Self { waiting: Arc::default(), kept: KeyedSemaphore::default(), all_kept }
     }
 
     fn with<R>(&self, f: impl FnOnce(&mut EvictableConnections) -> R) -> R {
@@ -122,8 +117,8 @@ impl ConnectionSlot {
     pub(crate) fn assign_to_account(&self, account: &str, most: usize) {
         let limiter = &self.0.limiter;
         if self.0.kept.get().is_none()
-            && let Some(permit) = limiter.kept.try_acquire(account.to_owned(), most)
-            && let Some(one) = limiter.all_kept.try_acquire((), limiter.most_kept)
+            && let Some(permit) = limiter.kept.try_acquire(account, most)
+            && let Ok(one) = Arc::clone(&limiter.all_kept).try_acquire_owned()
             && self.0.kept.set((permit, one)).is_ok()
         {
             self.exempt_from_eviction();

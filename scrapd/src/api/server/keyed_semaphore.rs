@@ -1,40 +1,33 @@
 //! A semaphore with a limit for each key. It counts the connections and the running requests of an account.
 
 use std::collections::HashMap;
-use std::hash::Hash;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The number of permits in use for each key. Clones share it.
-#[derive(Debug, Clone)]
-pub(crate) struct KeyedSemaphore<K>(Arc<Mutex<HashMap<K, usize>>>);
-
-impl<K> Default for KeyedSemaphore<K> {
-    fn default() -> Self {
-        Self(Arc::default())
-    }
-}
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KeyedSemaphore(Arc<Mutex<HashMap<String, usize>>>);
 
 /// A permit, which is released when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Permit<K: Eq + Hash> {
-    all: Arc<Mutex<HashMap<K, usize>>>,
-    key: K,
+pub(crate) struct Permit {
+    all: Arc<Mutex<HashMap<String, usize>>>,
+    key: String,
 }
 
-impl<K: Eq + Hash + Clone> KeyedSemaphore<K> {
+impl KeyedSemaphore {
     /// Returns a permit for a key, or `None` if `most` permits are in use.
-    pub(crate) fn try_acquire(&self, key: K, most: usize) -> Option<Permit<K>> {
+    pub(crate) fn try_acquire(&self, key: &str, most: usize) -> Option<Permit> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = all.get(&key).copied().unwrap_or_default();
+        let count = all.get(key).copied().unwrap_or_default();
         if count >= most {
             return None;
         }
-        all.insert(key.clone(), count.saturating_add(1));
-        Some(Permit { all: self.0.clone(), key })
+        all.insert(key.to_owned(), count.saturating_add(1));
+        Some(Permit { all: self.0.clone(), key: key.to_owned() })
     }
 }
 
-impl<K: Eq + Hash> Drop for Permit<K> {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = all.get_mut(&self.key) {

@@ -22,7 +22,7 @@ const KEYS_MAX: usize = 4_096;
 /// Counts requests. Requests that exceed a limit are not in the audit log.
 pub struct ClientLimits {
     pub(crate) allowance: ApiLimits,
-    under_way: KeyedSemaphore<String>,
+    under_way: KeyedSemaphore,
     tokens: DefaultKeyedRateLimiter<String>,
     changes: DefaultKeyedRateLimiter<String>,
     refusals: DefaultKeyedRateLimiter<String>,
@@ -76,10 +76,10 @@ impl ClientLimits {
         &self,
         principal: &Principal,
         here: &Name,
-    ) -> ApiResult<Option<Permit<String>>> {
+    ) -> ApiResult<Option<Permit>> {
         let PrincipalSource::Token(..) = principal.source else { return Ok(None) };
         let most = self.allowance.at_once;
-        let begun = self.under_way.try_acquire(principal.account.clone(), most);
+        let begun = self.under_way.try_acquire(&principal.account, most);
         begun.map(Some).ok_or_else(|| {
             let who = &principal.account;
             let detail = format!("{most} requests from {who} are already running on node {here}");
