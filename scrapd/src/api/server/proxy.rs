@@ -54,13 +54,13 @@ const RESPONSE_HEADERS: [HeaderName; 13] = [
 /// Forwards a request to the leader. Fails as soon as that node is not the leader any more.
 pub(crate) async fn to_leader(api: &Api, leader: NodeId, request: Request) -> ApiResult {
     let reads = matches!(*request.method(), Method::GET | Method::HEAD);
+    let unreachable = |name: &str| {
+        ApiError::no_leader(&format!(
+            "the leader, node {name}, cannot be reached from this node; nothing was changed"
+        ))
+    };
     tokio::select! {
-        answer = send(api, leader, request, Hop::Last) => answer.map_err(|failure| match failure {
-            ForwardError::Unreachable(name) => ApiError::no_leader(&format!(
-                "the leader, node {name}, cannot be reached from this node; nothing was changed"
-            )),
-            ForwardError::Other(failure) => failure,
-        }),
+        answer = send(api, leader, request, Hop::Last, unreachable) => answer,
         () = api.daemon.consensus.wait_until_lost(leader) => Err(if reads {
             ApiError::no_leader("the leader changed or stopped responding during the request")
         } else {
@@ -76,32 +76,18 @@ enum Hop {
     Last,
 }
 
-/// Why a node has not responded.
-enum ForwardError {
-    /// No connection was possible, so the node cannot have received the request. Contains its name.
-    Unreachable(String),
-    /// Any other reason.
-    Other(ApiError),
-}
-
 /// Forwards a request to the node that has the data. If this node cannot identify the client to it, another node
 /// forwards the request.
 pub(crate) async fn to_node(api: &Api, node: NodeId, request: Request) -> ApiResult {
     let from_node = request.extensions().get::<Caller>().is_some_and(|it| it.node().is_some());
     let is_through = on_behalf_of(api, node, &request) == OnBehalfOf::NotFromHere && !from_node;
-    let sent = match is_through {
-        true => {
-            let asks = trusted_forwarder(api).await.ok_or_else(|| api.no_leader_error())?;
-            send(api, asks, request, Hop::First).await
-        }
-        false => send(api, node, request, Hop::Last).await,
+    let (next, hop) = match is_through {
+        true => (trusted_forwarder(api).await.ok_or_else(|| api.no_leader_error())?, Hop::First),
+        false => (node, Hop::Last),
     };
-    sent.map_err(|failure| match failure {
-        ForwardError::Unreachable(name) => {
-            ApiError::unavailable(format!("node {name} cannot be reached from this node"))
-        }
-        ForwardError::Other(failure) => failure,
-    })
+    let unreachable =
+        |name: &str| ApiError::unavailable(format!("node {name} cannot be reached from this node"));
+    send(api, next, request, hop, unreachable).await
 }
 
 /// Returns a node that can identify clients without their token: the leader, or another node that can sign certificates
@@ -128,20 +114,21 @@ fn on_behalf_of(api: &Api, node: NodeId, request: &Request) -> OnBehalfOf {
     )
 }
 
+/// Sends a request to a node. `unreachable` returns the error for the node's name if no connection was possible, so
+/// that the node cannot have received the request.
 async fn send(
     api: &Api,
     node: NodeId,
     request: Request,
     hop: Hop,
-) -> Result<Response, ForwardError> {
+    unreachable: fn(&str) -> ApiError,
+) -> ApiResult {
     let identity = on_behalf_of(api, node, &request);
     let (name, address) = api.read(|cluster| {
         let found = cluster.nodes.get(&node);
         let gone =
             || ApiError::unavailable("the node that must handle the request is no longer a member");
-        found
-            .map(|node| (node.name.to_string(), node.addresses.api.clone()))
-            .ok_or_else(|| ForwardError::Other(gone()))
+        found.map(|node| (node.name.to_string(), node.addresses.api.clone())).ok_or_else(gone)
     })?;
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
@@ -158,19 +145,27 @@ async fn send(
         }
         OnBehalfOf::NotFromHere => {
             let why = "this node must not send tokens to the node that handles the request; send the request to a voter";
-            return Err(ForwardError::Other(ApiError::unavailable(why)));
+            return Err(ApiError::unavailable(why));
         }
     }
     let forwarded = api.daemon.peers.api(node, &address, parts.method, path);
-    let mut forwarded =
-        forwarded.map_err(|_| ForwardError::Unreachable(name.clone()))?.headers(headers);
+    let mut forwarded = forwarded.map_err(|_| unreachable(&name))?.headers(headers);
     if !body.is_end_stream() {
         forwarded = forwarded.body(reqwest::Body::wrap_stream(body.into_data_stream()));
     }
-    match forwarded.send().await {
-        Ok(answer) => Ok(to_response(&name, answer)),
-        Err(error) => Err(classify_error(&name, &error, reads)),
+    let error = match forwarded.send().await {
+        Ok(answer) => return Ok(to_response(&name, answer)),
+        Err(error) => error,
+    };
+    // The log contains the causes, because they are internal details. The error itself only adds the URL.
+    let cause = std::error::Error::source(&error).map(chain).unwrap_or_default();
+    tracing::warn!(node = name, error = cause, "cannot forward a request");
+    if error.is_connect() {
+        return Err(unreachable(&name));
     }
+    // The node may have received the request, so the result of a change is unknown.
+    let detail = format!("node {name} closed the connection before it responded");
+    Err(if reads { ApiError::unavailable(detail) } else { ApiError::unknown_outcome(detail) })
 }
 
 fn select_headers(headers: &HeaderMap, wanted: &[HeaderName]) -> HeaderMap {
@@ -192,19 +187,4 @@ fn to_response(name: &str, answer: reqwest::Response) -> Response {
     }
     *response.body_mut() = Body::from_stream(answer.bytes_stream());
     response
-}
-
-/// Converts an error of a forwarded request. If the node may have received it, the result of a change is unknown.
-fn classify_error(name: &str, error: &reqwest::Error, reads: bool) -> ForwardError {
-    // The log contains the causes, because they are internal details. The error itself only adds the URL.
-    let cause = std::error::Error::source(error).map(chain).unwrap_or_default();
-    tracing::warn!(node = name, error = cause, "cannot forward a request");
-    if error.is_connect() {
-        return ForwardError::Unreachable(name.to_owned());
-    }
-    let detail = format!("node {name} closed the connection before it responded");
-    ForwardError::Other(match reads {
-        true => ApiError::unavailable(detail),
-        false => ApiError::unknown_outcome(detail),
-    })
 }
