@@ -1,7 +1,6 @@
 //! `/livez` and `/readyz`: health checks for load balancers, in plain text. They contain no secrets and are never
 //! forwarded.
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_schema::unit::Span;
@@ -28,7 +27,7 @@ pub(crate) async fn livez(head: Head) -> ApiResult {
         (status = 200, description = "Ready", body = String, content_type = "text/plain"),
         (status = 503, description = "Not ready, with the reason", body = String, content_type = "text/plain"),
     ))]
-pub(crate) async fn readyz(State(api): State<Api>, head: Head) -> ApiResult {
+pub(crate) async fn readyz(api: Api, head: Head) -> ApiResult {
     let must_lead = head.query(&["leader"])?.flag("leader")?;
     Ok(match not_ready(&api, must_lead) {
         None => "ready\n".into_response(),

@@ -13,7 +13,6 @@ mod shared;
 mod streams;
 mod sync;
 
-use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse as _;
 
@@ -28,7 +27,7 @@ const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Returns the metrics of this node. The leader adds those of the whole cluster.
 #[utoipa::path(get, path = "/metrics", tag = "health",
     responses((status = 200, description = "Metrics in the text format of Prometheus", body = String, content_type = "text/plain")))]
-pub(crate) async fn metrics(State(api): State<Api>, head: Head) -> ApiResult {
+pub(crate) async fn metrics(api: Api, head: Head) -> ApiResult {
     head.query(&[])?;
     let mut metrics = Exposition::default();
     node::add(&mut metrics, &api.daemon, api.node_name().as_str());

@@ -12,7 +12,7 @@ use tracing::Instrument;
 
 use crate::api::access::authorization;
 use crate::api::access::forwarded_identity::HEADER_HOP;
-use crate::api::request::error::{ApiError, PROBLEM_JSON};
+use crate::api::request::error::{ApiError, ApiResult, PROBLEM_JSON};
 use crate::trust::Caller;
 
 /// Header with the id of a request. Log lines contain the same id.
@@ -103,22 +103,16 @@ fn add_request_id(mut response: Response, id: &str) -> Response {
 
 /// Rejects requests for unknown paths. Clients without a role get another error, so they cannot find out which paths
 /// exist.
-pub(crate) async fn not_found(uri: Uri, request: Request) -> ApiError {
-    if let Err(failure) = authorization::check_may_list_endpoints(&request) {
-        return failure;
-    }
-    ApiError::new(Code::NotFound, format!("the API has no endpoint `{}`", truncated_path(&uri)))
-        .hint("GET /v1/openapi.json lists all endpoints")
+pub(crate) async fn not_found(uri: Uri, request: Request) -> ApiResult {
+    authorization::check_may_list_endpoints(&request)?;
+    let detail = format!("the API has no endpoint `{}`", truncated_path(&uri));
+    Err(ApiError::new(Code::NotFound, detail).hint("GET /v1/openapi.json lists all endpoints"))
 }
 
 /// Rejects requests with a method that the endpoint does not support.
-pub(crate) async fn method_not_allowed(method: Method, uri: Uri, request: Request) -> ApiError {
-    if let Err(failure) = authorization::check_may_list_endpoints(&request) {
-        return failure;
-    }
-    ApiError::new(
-        Code::MethodNotAllowed,
-        format!("`{}` does not support the method {method}", truncated_path(&uri)),
-    )
-    .hint("the header Allow lists the supported methods")
+pub(crate) async fn method_not_allowed(method: Method, uri: Uri, request: Request) -> ApiResult {
+    authorization::check_may_list_endpoints(&request)?;
+    let detail = format!("`{}` does not support the method {method}", truncated_path(&uri));
+    Err(ApiError::new(Code::MethodNotAllowed, detail)
+        .hint("the header Allow lists the supported methods"))
 }
