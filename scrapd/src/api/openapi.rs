@@ -158,7 +158,7 @@ pub(super) fn add_required_role(paths: &mut Paths, needed: RequiredRole) {
         for operation in [get, post, put, patch, delete].into_iter().flatten() {
             // `someGrains` states whether the endpoint accepts tokens that are limited to some grains. One extension
             // contains both values, because the order of several extensions is random.
-            let some_grains = needed.role().is_some() && needed.allows_limited_tokens();
+            let some_grains = matches!(needed, RequiredRole::Grain(_) | RequiredRole::Some(_));
             let access = serde_json::json!({"role": role_name, "someGrains": some_grains});
             let extension = Extensions::from_iter([("x-scrap-takes", access)]);
             operation.extensions.get_or_insert_default().merge(extension);
@@ -210,7 +210,7 @@ fn complete_operation(path: &str, method: &HttpMethod, is_led: bool, operation: 
     }
     if operation.responses.responses.contains_key("202") {
         let text = "Maximum time to wait until the operation ends: `30s`";
-        if !parameters.iter().any(|parameter| has_name(parameter, "wait")) {
+        if !parameters.iter().any(|it| matches!(it, RefOr::T(it) if it.name == "wait")) {
             parameters.push(query("wait", Type::String, text));
         }
         parameters.push(header("prefer", "`wait=30`: the same in seconds (RFC 7240)"));
@@ -252,13 +252,6 @@ fn describe_bytes(content: Option<&mut RefOr<Content>>) {
         let binary = SchemaFormat::KnownFormat(KnownFormat::Binary);
         let bytes = ObjectBuilder::new().schema_type(Type::String).format(Some(binary));
         content.schema = Some(bytes.into());
-    }
-}
-
-fn has_name(parameter: &RefOr<Parameter>, name: &str) -> bool {
-    match parameter {
-        RefOr::T(parameter) => parameter.name == name,
-        RefOr::Ref(_) => false,
     }
 }
 

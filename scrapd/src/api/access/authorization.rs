@@ -49,14 +49,6 @@ impl RequiredRole {
             Self::All(role) | Self::Grain(role) | Self::Some(role) => Some(role),
         }
     }
-
-    /// Returns whether clients that are limited to some grains can use the endpoint.
-    pub(crate) fn allows_limited_tokens(self) -> bool {
-        match self {
-            Self::Nothing | Self::Grain(_) | Self::Some(_) => true,
-            Self::All(_) | Self::Invitation => false,
-        }
-    }
 }
 
 /// Identifies the client, once for each request.

@@ -15,7 +15,6 @@ use scrap_schema::kind::{Grains, Kind, Nodes, words_of};
 use scrap_schema::manifest::schema::add_schema;
 use scrap_schema::manifest::{API_VERSION, Manifest, ManifestKind, Metadata};
 use scrap_schema::problem::FieldError;
-use scrap_schema::spec::Labels;
 use scrap_schema::strict::nearest;
 use utoipa::openapi::{ObjectBuilder, OneOfBuilder, Ref, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
@@ -62,17 +61,10 @@ impl<K: Kind> ToSchema for ManifestSchema<K> {
 #[expect(dead_code, reason = "only its schema is used; patches are read as JSON")]
 pub(crate) struct GrainPatch {
     #[schema(value_type = Option<Object>)]
-    metadata: Option<PatchMetadata>,
+    metadata: Option<serde_json::Value>,
     /// Fields of the spec that change.
     #[schema(value_type = Option<Object>)]
     spec: Option<serde_json::Value>,
-}
-
-#[derive(utoipa::ToSchema)]
-#[expect(dead_code, reason = "only its schema is used")]
-struct PatchMetadata {
-    labels: Option<Labels>,
-    annotations: Option<Labels>,
 }
 
 /// The schema of a manifest of any kind.
