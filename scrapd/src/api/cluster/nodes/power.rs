@@ -14,6 +14,7 @@ use crate::api::request::input::{ApiRequest, Named};
 use crate::api::request::state::{Api, find_node, json_response};
 use crate::api::view::ViewInput;
 use crate::api::workloads::grains::actions::as_dry_run;
+use crate::logging::chain;
 
 /// Maximum length of a person's name, in bytes.
 const BY_MAX: usize = 80;
@@ -27,7 +28,7 @@ const BY_MAX: usize = 80;
 pub(crate) async fn confirm_off(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let body: ConfirmOffBody = request.json_or_default()?;
-    let confirmation = confirmed_by(body.by.as_deref())?;
+    let confirmation = ConfirmedBy::Person { by: person_name(body.by.as_deref())? };
     if let Some(voter) = api.absent_voter() {
         return absent_voter::confirm(&api, voter, &name, &confirmation, body.dry_run);
     }
@@ -88,26 +89,14 @@ pub(crate) async fn fence_test(api: Api, Named(name): Named, request: ApiRequest
         return Err(ApiError::new(Code::WrongState, detail).hint(hint));
     };
     let began = clock::boot_time();
-    match fence::power_status(&api.daemon.fence, &settings, &spec).await {
-        Ok(power) => {
-            let took_ms = clock::boot_time().since(began).ms();
-            let (from, program) = (api.node_name(), spec.program);
-            Ok(json_response(index, FenceTest { node, from, program, power, took_ms }))
-        }
-        Err(error) => {
-            let from = api.node_name();
-            let detail = format!(
-                "the fence test on node `{from}` failed: {}",
-                crate::logging::chain(&error)
-            );
-            Err(ApiError::new(Code::OperationFailed, detail).hint(error.hint()))
-        }
-    }
-}
-
-/// Returns the person who confirms it.
-fn confirmed_by(name: Option<&str>) -> ApiResult<ConfirmedBy> {
-    person_name(name).map(|name| ConfirmedBy::Person { by: name })
+    let power = fence::power_status(&api.daemon.fence, &settings, &spec).await;
+    let took_ms = clock::boot_time().since(began).ms();
+    let from = api.node_name();
+    let power = power.map_err(|error| {
+        let detail = format!("the fence test on node `{from}` failed: {}", chain(&error));
+        ApiError::new(Code::OperationFailed, detail).hint(error.hint())
+    })?;
+    Ok(json_response(index, FenceTest { node, from, program: spec.program, power, took_ms }))
 }
 
 /// Returns the name of a person, which is only displayed. It must be one short line.
