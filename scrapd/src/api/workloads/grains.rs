@@ -348,16 +348,8 @@ async fn remove(
 /// Waits until a grain in the trash is verified to be stopped.
 async fn wait_until_stopped(api: &Api, grain: &Grain, until: Instant) -> ApiResult<()> {
     let mut changes = api.daemon.consensus.applied_index();
-    let until_stopped = async {
-        loop {
-            changes.borrow_and_update();
-            if api.read(|cluster| is_stopped(cluster, grain.id)) || changes.changed().await.is_err()
-            {
-                return;
-            }
-        }
-    };
-    tokio::time::timeout_at(until, until_stopped).await.map_err(|_| {
+    let stopped = changes.wait_for(|_| api.read(|cluster| is_stopped(cluster, grain.id)));
+    tokio::time::timeout_at(until, stopped).await.map(drop).map_err(|_| {
         let detail = format!("grain `{}` is in the trash and is still being stopped", grain.name);
         ApiError::new(Code::Timeout, detail)
             .hint(format!("repeat it in a moment: `scrapctl rm --purge {}`", grain.id))
