@@ -4,12 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::header;
-use axum::response::IntoResponse as _;
 use scrap_compose::catalogue::{self, CatalogueEntry, Context, NewProjectBody, NewProjectView};
 use scrap_schema::problem::Code;
 use serde::Serialize;
 
+use crate::api::access::tokens::no_store;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Head};
 use crate::api::request::state::Api;
@@ -53,7 +52,7 @@ pub(crate) async fn new_project(api: Api, request: ApiRequest) -> ApiResult {
     let work = tokio::task::spawn_blocking(move || catalogue::new_project(&body, &texts, &context));
     let project =
         work.await?.map_err(|(why, hint)| ApiError::new(Code::BadRequest, why).hint(hint))?;
-    Ok(([(header::CACHE_CONTROL, "no-store")], api.json(project)).into_response())
+    Ok(no_store(api.json(project)))
 }
 
 async fn search(api: &Api, words: &str) -> ApiResult<Vec<CatalogueEntry>> {

@@ -2,8 +2,6 @@
 //!
 //! **Never:** let a compose project read a file or a variable of the node.
 
-use axum::http::header;
-use axum::response::IntoResponse as _;
 use scrap_compose::source::{self, MAIN_FILE};
 use scrap_compose::{Project, Remark, is_compose};
 use scrap_schema::api::{PrepareBody, PreparedSecret, PreparedView, ProjectSource};
@@ -14,6 +12,7 @@ use scrap_schema::spec::app::App;
 use scrap_schema::strict::list;
 use scrap_schema::version::DaemonVersion;
 
+use crate::api::access::tokens::no_store;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::ApiRequest;
 use crate::api::request::state::Api;
@@ -36,7 +35,7 @@ pub(crate) async fn prepare(api: Api, request: ApiRequest) -> ApiResult {
             keep_digests(&api, &mut manifests);
             PreparedView { manifests, secret: None, source: None, notices: vec![] }
         };
-        Ok(([(header::CACHE_CONTROL, "no-store")], api.json(prepared)).into_response())
+        Ok(no_store(api.json(prepared)))
     });
     work.await?
 }
