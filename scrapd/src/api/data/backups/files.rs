@@ -2,7 +2,7 @@
 //! target.
 
 use axum::extract::Request;
-use scrap_decide::state::cluster::Cluster;
+use scrap_decide::state::cluster::Node;
 use scrap_decide::state::rules::node_of_target;
 use scrap_schema::api::FolderView;
 use scrap_schema::backup::BackupError;
@@ -51,15 +51,10 @@ impl Wanted {
 /// Returns the node that reads the files of a target without a node of its own: one that has storage and the CA key.
 fn reader(api: &Api) -> Option<NodeId> {
     let (certificates, me) = (&api.daemon.certificates, api.daemon.me);
-    let signers =
+    let mut signers =
         certificates.must_sign(me).then_some(me).into_iter().chain(certificates.signers());
-    let is_able = |cluster: &Cluster, node: &NodeId| {
-        cluster
-            .nodes
-            .get(node)
-            .is_some_and(|node| node.role != NodeRole::Witness && node.liveness.is_online())
-    };
-    signers.into_iter().find(|node| api.read(|cluster| is_able(cluster, node)))
+    let is_able = |node: &Node| node.role != NodeRole::Witness && node.liveness.is_online();
+    signers.find(|id| api.read(|cluster| cluster.nodes.get(id).is_some_and(is_able)))
 }
 
 /// Finds the backup, and forwards the request if another node has to read it.
