@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderValue};
-use axum::response::Response;
 use scrap_schema::id::ClusterId;
 use tokio::sync::watch;
 
@@ -20,7 +19,7 @@ const JOIN_AGAIN: &str =
 /// The generation of this node, and the newest one that it has received.
 #[derive(Clone)]
 pub(crate) struct Generation {
-    pub(super) cluster: ClusterId,
+    cluster: ClusterId,
     pub(super) current: u64,
     newest: Arc<watch::Sender<u64>>,
 }
@@ -73,14 +72,15 @@ impl Generation {
         }
     }
 
-    /// Adds the cluster and the generation of this node to an answer.
-    pub(super) fn sign(&self, mut response: Response) -> Response {
-        let headers = response.headers_mut();
-        headers.insert(wire::GENERATION, HeaderValue::from(self.current));
+    /// Returns the headers with the cluster and the generation of this node, for its calls and its answers.
+    pub(super) fn headers(&self) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        // An id is always valid in a header.
         if let Ok(cluster) = HeaderValue::from_str(&self.cluster.to_string()) {
             headers.insert(wire::CLUSTER, cluster);
         }
-        response
+        headers.insert(wire::GENERATION, HeaderValue::from(self.current));
+        headers
     }
 
     /// Returns why a call with these headers must be rejected, or `None`. `proven` is the generation that the

@@ -153,8 +153,7 @@ impl RaftPeers {
     fn post(&self, client: &reqwest::Client, node: NodeId, url: &str) -> reqwest::RequestBuilder {
         client
             .post(url)
-            .header(wire::CLUSTER, self.generation.cluster.to_string())
-            .header(wire::GENERATION, self.generation.current)
+            .headers(self.generation.headers())
             .header(wire::FROM, self.me.to_string())
             .header(wire::TO, node.to_string())
     }
@@ -226,11 +225,8 @@ impl RaftPeers {
         own: &str,
     ) -> Option<(NodeId, Option<KnownAddresses>)> {
         let url = scrap_wire::node_url(None, address)?;
-        let request = self
-            .others
-            .post(format!("{url}{}", wire::ADDRESS))
-            .header(wire::CLUSTER, self.generation.cluster.to_string())
-            .header(wire::GENERATION, self.generation.current);
+        let request =
+            self.others.post(format!("{url}{}", wire::ADDRESS)).headers(self.generation.headers());
         let sent = request.timeout(self.timers.rpc).json(own).send().await;
         self.addresses.record_lock(is_locked(&sent), || Some(address.to_owned()));
         let answer = sent.ok()?;

@@ -102,7 +102,7 @@ pub(crate) async fn require_cluster_node(
             (StatusCode::UNAUTHORIZED, why).into_response()
         }
     };
-    generation.sign(response)
+    (generation.headers(), response).into_response()
 }
 
 /// Rejects calls that are for another node.

@@ -2,12 +2,11 @@
 
 use std::sync::Weak;
 
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::HeaderMap;
 use futures_util::future::join_all;
 use scrap_host::os::clock;
 
 use super::handle::{Consensus, ConsensusInner};
-use super::wire;
 
 /// Calls the nodes that were left behind, repeatedly while this node runs. One of them may have been recovered
 /// separately, and neither cluster would call the other one otherwise.
@@ -33,14 +32,7 @@ impl Consensus {
     }
 
     /// Returns the headers that identify this node's cluster and generation in calls to other nodes.
-    ///
-    /// # Errors
-    /// Returns an error if a value is not valid in a header.
-    pub(crate) fn signature(&self) -> Result<HeaderMap, axum::http::header::InvalidHeaderValue> {
-        let generation = &self.inner.peers.generation;
-        let mut headers = HeaderMap::new();
-        headers.insert(wire::CLUSTER, HeaderValue::from_str(&generation.cluster.to_string())?);
-        headers.insert(wire::GENERATION, HeaderValue::from(generation.current));
-        Ok(headers)
+    pub(crate) fn signature(&self) -> HeaderMap {
+        self.inner.peers.generation.headers()
     }
 }

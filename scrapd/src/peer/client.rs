@@ -70,9 +70,8 @@ impl PeerClient {
                 .tcp_keepalive(KEEPALIVE)
                 .tcp_keepalive_interval(KEEPALIVE)
                 .tcp_keepalive_retries(3)
-                // The headers contain only ids and numbers, so they are always valid. Without them every node would
-                // reject the call.
-                .default_headers(consensus.signature().unwrap_or_default())
+                // Without these headers every node would reject the call.
+                .default_headers(consensus.signature())
                 .build()
                 .map_err(TrustError::Client)
         };
