@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use openraft::ReadPolicy;
-use openraft::errors::RaftError;
 use scrap_schema::id::NodeId;
 use tokio::sync::{mpsc, oneshot};
 
@@ -41,11 +40,9 @@ pub(super) async fn confirm_rounds(
 async fn confirm(raft: &Raft) -> Result<u64, NotLeader> {
     match raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
         Ok(read) => Ok(read.index()),
-        Err(RaftError::APIError(error)) => {
-            let leader = openraft::TryAsRef::try_as_ref(&error)
-                .and_then(|forward: &openraft::errors::ForwardToLeader<_>| forward.leader_id);
+        Err(error) => {
+            let leader = error.forward_to_leader().and_then(|forward| forward.leader_id);
             Err(NotLeader { leader: leader.map(NodeId) })
         }
-        Err(RaftError::Fatal(_)) => Err(NotLeader { leader: None }),
     }
 }
