@@ -10,9 +10,11 @@
 //! **Never:** send a private key to another machine, except the CA key to nodes that must be able to sign.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use scrap_decide::leader::voters::needs_ca_key;
 use scrap_host::os::clock;
 use scrap_schema::id::{ClusterId, NodeId};
@@ -194,18 +196,10 @@ impl CertificateManager {
     /// Returns whether another node reports that this one was removed and that its vote is no longer needed.
     pub async fn is_removed(&self) -> bool {
         let voters = self.consensus.members().voters.into_iter();
-        let mut request: Vec<_> = voters
-            .filter(|node| *node != self.me)
-            .map(|node| Box::pin(self.peers.membership_status(node)))
-            .collect();
-        while !request.is_empty() {
-            let (standing, _, rest) = select_all(request).await;
-            if standing.is_ok_and(|standing| standing.removed) {
-                return true;
-            }
-            request = rest;
-        }
-        false
+        let others = voters.filter(|node| *node != self.me);
+        let answers: FuturesUnordered<_> =
+            others.map(|node| self.peers.membership_status(node)).collect();
+        answers.any(|answer| ready(answer.is_ok_and(|standing| standing.removed))).await
     }
 
     /// Deletes the CA key after this node was removed, if a remaining node has the key. Otherwise the key stays here.
