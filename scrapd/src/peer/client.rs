@@ -418,12 +418,8 @@ impl PeerClient {
         body: reqwest::Body,
     ) -> PeerResult<StreamReceipt> {
         let url = self.url(node, &format!("/peer/streams/{grain}"))?;
-        let refused = |error: serde_json::Error| PeerError::Refused {
-            node: self.name(node),
-            what: "a stream",
-            why: error.to_string(),
-        };
-        let offer = serde_json::to_string(offer).map_err(refused)?;
+        // An offer contains only ids and numbers, so it can always be serialized.
+        let offer = serde_json::to_string(offer).unwrap_or_default();
         let request =
             self.http.post(url).header(HEADER_OFFER, offer).header(HEADER_STREAM, id).body(body);
         self.parse_answer(node, "a stream", request).await

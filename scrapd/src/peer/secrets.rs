@@ -96,16 +96,15 @@ pub async fn fetch(
     certificates: &CertificateManager,
     grain: GrainId,
 ) -> Result<DecryptedSecrets, SecretError> {
-    let mut opened = open(certificates, grain)?;
+    if let Some(secrets) = open(certificates, grain)? {
+        return Ok(secrets);
+    }
     let mut last = "no other node has it".to_owned();
     for node in certificates.signers() {
-        if opened.is_some() {
-            break;
-        }
         match certificates.peers.secrets(node, grain).await {
-            Ok(secrets) => opened = Some(secrets),
+            Ok(secrets) => return Ok(secrets),
             Err(error) => last = chain(&error),
         }
     }
-    opened.ok_or(SecretError::NoKeyHolder(last))
+    Err(SecretError::NoKeyHolder(last))
 }
