@@ -205,7 +205,8 @@ impl ApiClient {
 
     /// Sends a request and reads the complete response. Returns an error if the cluster rejects it.
     pub(crate) async fn send(&self, call: &ApiCall) -> Result<ApiResponse> {
-        self.try_servers(call, async |response| self.read(response, call).await).await
+        self.try_servers(call, async |server, response| self.read(server, response, call).await)
+            .await
     }
 
     /// Sends a request and parses the response as JSON.
@@ -229,11 +230,11 @@ impl ApiClient {
 
     /// Sends a request whose response is a stream, which the caller reads.
     pub(crate) async fn open(&self, call: &ApiCall) -> Result<reqwest::Response> {
-        self.try_servers(call, async |response| {
+        self.try_servers(call, async |server, response| {
             if response.status().is_success() {
                 return Ok(AttemptResult::Done(response));
             }
-            Ok(match self.read(response, call).await? {
+            Ok(match self.read(server, response, call).await? {
                 AttemptResult::Refused(problem) => AttemptResult::Refused(problem),
                 AttemptResult::Again { attempt, sent } => AttemptResult::Again { attempt, sent },
                 AttemptResult::Done(reply) => {
@@ -272,7 +273,7 @@ impl ApiClient {
     async fn try_servers<T>(
         &self,
         call: &ApiCall,
-        judge: impl AsyncFn(reqwest::Response) -> Result<AttemptResult<T>>,
+        judge: impl AsyncFn(String, reqwest::Response) -> Result<AttemptResult<T>>,
     ) -> Result<T> {
         if let Some(failure) = self.missing_server_error() {
             return Err(failure);
@@ -287,7 +288,7 @@ impl ApiClient {
         loop {
             for server in self.servers() {
                 let verdict = match self.send_once(&server, call, end).await {
-                    Ok(response) => judge(response).await?,
+                    Ok(response) => judge(server.clone(), response).await?,
                     Err(verdict) => verdict,
                 };
                 match verdict {
@@ -347,10 +348,7 @@ impl ApiClient {
         };
         let within = call.answer_within.min(end.saturating_duration_since(Instant::now()));
         match tokio::time::timeout(within, request.send()).await {
-            Ok(Ok(mut response)) => {
-                response.extensions_mut().insert(Server(server.to_owned()));
-                Ok(response)
-            }
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(again(retry::describe(&error), !error.is_connect())),
             Err(_) => {
                 let within = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
@@ -363,10 +361,10 @@ impl ApiClient {
     /// Reads the body of a response and classifies it.
     async fn read(
         &self,
+        server: String,
         response: reqwest::Response,
         call: &ApiCall,
     ) -> Result<AttemptResult<ApiResponse>> {
-        let server = origin(&response);
         let status = response.status();
         let header = |name: &str| {
             response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
@@ -410,14 +408,6 @@ fn failed_attempt<T>(server: &str, outcome: String, sent: bool) -> AttemptResult
 
 fn invalid_response(server: &str, reason: String) -> CommandFailure {
     CommandFailure::Strange { server: without_scheme(server), reason }
-}
-
-/// The server that a response comes from. The URL does not contain it if the server is a socket.
-#[derive(Clone)]
-struct Server(String);
-
-fn origin(response: &reqwest::Response) -> String {
-    response.extensions().get::<Server>().map(|server| server.0.clone()).unwrap_or_default()
 }
 
 enum BodyError {
