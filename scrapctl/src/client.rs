@@ -372,12 +372,12 @@ impl ApiClient {
         let (etag, age_ms) = (header("etag"), header(HEADER_AGE).and_then(|age| age.parse().ok()));
         let body = tokio::time::timeout(call.answer_within, read_body(response)).await;
         let body = match body {
-            Ok(Ok(body)) => body,
-            Ok(Err(BodyError::TooLarge)) => {
+            Ok(Ok(Some(body))) => body,
+            Ok(Ok(None)) => {
                 let reason = format!("it is larger than {ANSWER_BYTES_MAX} bytes");
                 return Err(invalid_response(&server, reason));
             }
-            Ok(Err(BodyError::Cut(outcome))) => return Ok(failed_attempt(&server, outcome, true)),
+            Ok(Err(error)) => return Ok(failed_attempt(&server, retry::describe(&error), true)),
             Err(_) => {
                 let outcome = "sent only a part of its response in time".to_owned();
                 return Ok(failed_attempt(&server, outcome, true));
@@ -410,20 +410,14 @@ fn invalid_response(server: &str, reason: String) -> CommandFailure {
     CommandFailure::Strange { server: without_scheme(server), reason }
 }
 
-enum BodyError {
-    TooLarge,
-    Cut(String),
-}
-
-async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, BodyError> {
+/// Reads the body of a response. Returns `None` if it is too large.
+async fn read_body(mut response: reqwest::Response) -> reqwest::Result<Option<Vec<u8>>> {
     let mut body = Vec::new();
-    while let Some(chunk) =
-        response.chunk().await.map_err(|error| BodyError::Cut(retry::describe(&error)))?
-    {
+    while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > ANSWER_BYTES_MAX {
-            return Err(BodyError::TooLarge);
+            return Ok(None);
         }
         body.extend_from_slice(&chunk);
     }
-    Ok(body)
+    Ok(Some(body))
 }
