@@ -29,36 +29,19 @@ pub(super) fn classify_problem<T>(
     repeat: Repeat,
     server: &str,
 ) -> AttemptResult<T> {
-    let sent = match retry_class(problem.code) {
-        RetryClass::NotDone => false,
-        RetryClass::MaybeDone if repeat == Repeat::Safe => true,
-        RetryClass::MaybeDone | RetryClass::No => return AttemptResult::Refused(Box::new(problem)),
-    };
-    let outcome = problem.detail.clone();
-    let problem = Some(Box::new(problem));
-    let attempt = NodeAttempt { server: server.to_owned(), outcome, connected: true, problem };
-    AttemptResult::Again { attempt, sent }
-}
-
-/// Whether a problem can be temporary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RetryClass {
-    /// The problem is permanent.
-    No,
-    /// The problem can be temporary, and the request was not executed.
-    NotDone,
-    /// The problem can be temporary, and it is unknown whether the request was executed.
-    MaybeDone,
-}
-
-fn retry_class(code: Code) -> RetryClass {
-    match code {
+    let sent = match problem.code {
+        // The problem can be temporary, and the request was not executed.
         Code::NoLeader
         | Code::NoQuorum
         | Code::Unavailable
         | Code::NotAMember
-        | Code::TooManyRequests => RetryClass::NotDone,
-        Code::UnknownOutcome | Code::Timeout => RetryClass::MaybeDone,
+        | Code::TooManyRequests => false,
+        // The problem can be temporary, and it is unknown whether the request was executed.
+        Code::UnknownOutcome | Code::Timeout => match repeat {
+            Repeat::Safe => true,
+            Repeat::Never => return AttemptResult::Refused(Box::new(problem)),
+        },
+        // The problem is permanent.
         Code::BadRequest
         | Code::BadJson
         | Code::BadManifest
@@ -88,8 +71,12 @@ fn retry_class(code: Code) -> RetryClass {
         | Code::Forbidden
         | Code::Gone
         | Code::Unsupported
-        | Code::Internal => RetryClass::No,
-    }
+        | Code::Internal => return AttemptResult::Refused(Box::new(problem)),
+    };
+    let outcome = problem.detail.clone();
+    let problem = Some(Box::new(problem));
+    let attempt = NodeAttempt { server: server.to_owned(), outcome, connected: true, problem };
+    AttemptResult::Again { attempt, sent }
 }
 
 /// Returns the time limit for a connection. A machine that is off does not refuse connections, it does not respond at
