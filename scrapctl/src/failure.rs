@@ -234,20 +234,6 @@ impl CommandFailure {
 
     /// Returns whether there is no message to print.
     pub(crate) fn is_silent(&self) -> bool {
-        match self {
-            Self::Status(_) => true,
-            Self::Stdout(error) => error.kind() == io::ErrorKind::BrokenPipe,
-            Self::Usage { .. }
-            | Self::Missing { .. }
-            | Self::Manifests { .. }
-            | Self::Problem { .. }
-            | Self::Unreachable { .. }
-            | Self::Strange { .. }
-            | Self::Operations { .. }
-            | Self::Timeout { .. }
-            | Self::Interrupted { .. }
-            | Self::File { .. }
-            | Self::Local { .. } => false,
-        }
+        matches!(self, Self::Status(_)) || self.exit() == Exit::Ok.code()
     }
 }
