@@ -6,6 +6,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hyper::body::Bytes;
 use scrap_archive::Destination;
 use scrap_schema::api::{GrainView, PACKED_FILE, file_mode, file_type};
 use scrap_schema::spec::app::MountKind;
@@ -20,6 +21,8 @@ use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
 
 mod unpack;
+
+use unpack::unpack;
 
 /// Adds the content of a local file or folder to an upload.
 fn with_content(call: ApiCall, args: &PushArgs) -> Result<ApiCall> {
@@ -146,12 +149,13 @@ pub(super) async fn save_download(
             "name another target, or remove this one first",
         ));
     }
-    let copied = match (is_stdout, is_archive) {
-        (true, _) => copy(answer, |bytes| ctx.print.out_bytes(bytes)).await,
-        (false, false) => copy_to_file(answer, &target, mode).await,
-        (false, true) => unpack::unpack(ctx, answer, &target, is_folder, Destination::Client).await,
-    };
-    copied.map_err(|it| it.about(&format!("{grain}:{path}")))?;
+    let what = format!("{grain}:{path}");
+    let download = Download { answer, what: &what };
+    match (is_stdout, is_archive) {
+        (true, _) => copy(download, |bytes| ctx.print.out_bytes(bytes)).await?,
+        (false, false) => copy_to_file(download, &target, mode).await?,
+        (false, true) => unpack(ctx, download, &target, is_folder, Destination::Client).await?,
+    }
     // In the first release, `pull` printed nothing. Regular jobs can treat any output as an error.
     if !is_stdout && ctx.settings.environment.stderr_tty {
         let (path, target) = (clean(path), clean(&target.display().to_string()));
@@ -163,14 +167,12 @@ pub(super) async fn save_download(
 
 /// Writes a download to a new file.
 pub(super) async fn save_file(answer: reqwest::Response, target: &Path) -> Result<()> {
-    copy_to_file(answer, target, None).await.map_err(|it| it.about("a file"))
+    copy_to_file(Download { answer, what: "a file" }, target, None).await
 }
 
 /// Unpacks a download into a new folder, with the setuid bits and the capabilities of its programs.
 pub(super) async fn save_folder(ctx: &Ctx, answer: reqwest::Response, target: &Path) -> Result<()> {
-    unpack::unpack(ctx, answer, target, true, Destination::Mirror)
-        .await
-        .map_err(|it| it.about("a folder"))
+    unpack(ctx, Download { answer, what: "a folder" }, target, true, Destination::Mirror).await
 }
 
 /// Removes a file or a folder of a grain.
@@ -199,37 +201,28 @@ pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<()> {
     Ok(())
 }
 
-/// Why a file or folder could not be copied.
-enum PullError {
-    /// The connection broke before the end of the content.
-    Cut(String),
-    /// The copy cannot be written on this machine.
-    Here(CommandFailure),
+/// A response with a file or folder.
+struct Download<'a> {
+    answer: reqwest::Response,
+    /// Its name in messages.
+    what: &'a str,
 }
 
-impl PullError {
-    fn about(self, what: &str) -> CommandFailure {
-        match self {
-            Self::Cut(why) => {
-                CommandFailure::local(format!("cannot copy {} completely: {why}", clean(what)))
-            }
-            Self::Here(failure) => failure,
-        }
-    }
-}
-
-impl From<CommandFailure> for PullError {
-    fn from(failure: CommandFailure) -> Self {
-        Self::Here(failure)
+impl Download<'_> {
+    /// Returns the next piece. Fails if the connection breaks before the end of the content.
+    async fn next_piece(&mut self) -> Result<Option<Bytes>> {
+        self.answer.chunk().await.map_err(|error| {
+            let why = crate::client::retry::describe(&error);
+            CommandFailure::local(format!("cannot copy {} completely: {why}", clean(self.what)))
+        })
     }
 }
 
 async fn copy(
-    mut answer: reqwest::Response,
+    mut download: Download<'_>,
     mut write: impl FnMut(&[u8]) -> Result<()>,
-) -> Result<(), PullError> {
-    let cut = |error| PullError::Cut(crate::client::retry::describe(&error));
-    while let Some(bytes) = answer.chunk().await.map_err(cut)? {
+) -> Result<()> {
+    while let Some(bytes) = download.next_piece().await? {
         write(&bytes)?;
     }
     Ok(())
@@ -237,22 +230,18 @@ async fn copy(
 
 /// Writes a file that appears only when it is complete, with these permission bits. Until then, and if they are
 /// unknown, only its owner can read it, because it can contain a private key.
-async fn copy_to_file(
-    answer: reqwest::Response,
-    target: &Path,
-    mode: Option<u32>,
-) -> Result<(), PullError> {
+async fn copy_to_file(download: Download<'_>, target: &Path, mode: Option<u32>) -> Result<()> {
     let failed = |source| CommandFailure::unwritable(target, source);
     let path = temporary_path(target);
     let opened = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
     let mut file = opened.map_err(failed)?;
     let partial = PartialFile(path);
-    copy(answer, |bytes| file.write_all(bytes).map_err(failed)).await?;
+    copy(download, |bytes| file.write_all(bytes).map_err(failed)).await?;
     if let Some(mode) = mode {
         // Ignored: some file systems have no permission bits, such as those of memory cards.
         drop(file.set_permissions(Permissions::from_mode(mode)));
     }
-    Ok(std::fs::rename(&partial.0, target).map_err(failed)?)
+    std::fs::rename(&partial.0, target).map_err(failed)
 }
 
 /// An incomplete file, which is removed when this is dropped. After the rename, no file has this name any more.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use scrap_archive::{Destination, unpack_over};
 use tokio::sync::mpsc;
 
-use super::{Ctx, PullError, temporary_path};
-use crate::failure::CommandFailure;
+use super::{Ctx, Download, temporary_path};
+use crate::failure::{CommandFailure, Result};
 
 /// Maximum number of pieces in the queue between the connection and the disk.
 const QUEUE: usize = 16;
@@ -26,11 +26,11 @@ impl Drop for PartialFolder {
 /// Unpacks the archive in a response to `target`, which appears only when it is complete.
 pub(super) async fn unpack(
     ctx: &Ctx,
-    mut answer: reqwest::Response,
+    mut download: Download<'_>,
     target: &Path,
     is_folder: bool,
     destination: Destination,
-) -> Result<(), PullError> {
+) -> Result<()> {
     let failed = |source| CommandFailure::unwritable(target, source);
     let partial = PartialFolder(temporary_path(target));
     let copy = partial.0.join("copy");
@@ -40,7 +40,7 @@ pub(super) async fn unpack(
     let folder = copy.clone();
     let (pieces, queue) = mpsc::channel(QUEUE);
     let unpacking = tokio::task::spawn_blocking(move || unpack_pieces(queue, &folder, destination));
-    let received = send_pieces(&mut answer, pieces).await;
+    let received = send_pieces(&mut download, pieces).await;
     let unpacked = unpacking.await.unwrap_or_else(|error| Err(io::Error::other(error)));
     received?;
     let (complete, warning) = unpacked.map_err(failed)?;
@@ -78,12 +78,8 @@ fn move_folder(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Passes the content of a response on. Ends early if the archive cannot be unpacked.
-async fn send_pieces(
-    answer: &mut reqwest::Response,
-    pieces: mpsc::Sender<Vec<u8>>,
-) -> Result<(), PullError> {
-    let cut = |error| PullError::Cut(crate::client::retry::describe(&error));
-    while let Some(bytes) = answer.chunk().await.map_err(cut)? {
+async fn send_pieces(download: &mut Download<'_>, pieces: mpsc::Sender<Vec<u8>>) -> Result<()> {
+    while let Some(bytes) = download.next_piece().await? {
         if pieces.send(bytes.to_vec()).await.is_err() {
             break;
         }
