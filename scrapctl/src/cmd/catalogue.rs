@@ -2,9 +2,9 @@
 //!
 //! **Never:** write into an existing directory. It can have the only copy of the passwords of a database.
 
-use std::fs::{DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use scrap_compose::catalogue::{
@@ -98,8 +98,7 @@ fn write(project: &NewProjectView) -> Result<()> {
     for (path, text) in files {
         let (mode, path) = (catalogue::mode(path, text), root.join(path));
         let written = std::fs::create_dir_all(path.parent().unwrap_or(root))
-            .and_then(|()| File::options().write(true).create_new(true).mode(mode).open(&path))
-            .and_then(|mut file| file.write_all(text.as_bytes()));
+            .and_then(|()| super::files::write_new(&path, text, mode));
         if let Err(error) = written {
             // Ignored: the first error is the cause.
             drop(std::fs::remove_dir_all(root));

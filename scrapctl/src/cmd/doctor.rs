@@ -2,8 +2,6 @@
 //!
 //! **Never:** put a spec into the bundle. Commands and variables of grains can contain passwords.
 
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +11,7 @@ use scrap_schema::api::{CheckView, NodeChecks, NodeView};
 use scrap_schema::problem::{Code, Exit};
 use serde_json::{Map, Value, json};
 
-use super::{Ctx, show};
+use super::{Ctx, files, show};
 use crate::cli::DoctorArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -161,16 +159,10 @@ fn write(ctx: &Ctx, file: &Path, bundle: &Value) -> Result<()> {
     if file.as_os_str() == "-" {
         return show::json(ctx, bundle);
     }
-    let created = std::fs::File::options().write(true).create_new(true).mode(0o600).open(file);
-    created.and_then(|mut it| it.write_all(format!("{bundle:#}\n").as_bytes())).map_err(
-        |error| {
-            let message = format!("cannot write `{}`: {error}", file.display());
-            CommandFailure::local_with_hint(
-                message,
-                "name a new file: scrapctl doctor --bundle FILE",
-            )
-        },
-    )?;
+    files::write_new(file, &format!("{bundle:#}\n"), 0o600).map_err(|error| {
+        let message = format!("cannot write `{}`: {error}", file.display());
+        CommandFailure::local_with_hint(message, "name a new file: scrapctl doctor --bundle FILE")
+    })?;
     ctx.print.note(&format!(
         "{} has no keys, tokens, secrets or manifests. It has names, addresses, events and the logs of the daemons: read it before you publish it",
         file.display()

@@ -175,6 +175,12 @@ pub(super) async fn save_folder(ctx: &Ctx, answer: reqwest::Response, target: &P
     unpack(ctx, Download { answer, what: "a folder" }, target, true, Destination::Mirror).await
 }
 
+/// Writes a text to a new file, which has these permission bits from the beginning.
+pub(super) fn write_new(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
+    let mut file = std::fs::File::options().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(text.as_bytes())
+}
+
 /// Removes a file or a folder of a grain.
 pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<()> {
     let GrainFile { grain, path } = &args.file;

@@ -11,7 +11,7 @@ use scrap_schema::manifest::schema::{self, Explanation};
 use serde::Serialize;
 
 use super::kinds::Object;
-use super::{Ctx, app, changed_grain, manifest, operation, show};
+use super::{Ctx, app, changed_grain, files, manifest, operation, show};
 use crate::cli::{EditArgs, GetArgs, Output, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -137,16 +137,9 @@ fn changed_manifest(before: &Manifest, file: &PathBuf) -> Result<Option<Manifest
 
 /// Creates a file with an unpredictable name that only this user can read.
 fn create_edit_file(noun: Noun, name: &Name, text: &str) -> Result<PathBuf> {
-    use std::io::Write as _;
-    use std::os::unix::fs::OpenOptionsExt as _;
     let unique = uuid::Uuid::now_v7().simple();
     let path = std::env::temp_dir().join(format!("scrap-{}-{name}-{unique}.yaml", noun.word));
-    std::fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&path)
-        .and_then(|mut file| file.write_all(text.as_bytes()))
+    files::write_new(&path, text, 0o600)
         .map_err(|source| CommandFailure::unwritable(&path, source))?;
     Ok(path)
 }
