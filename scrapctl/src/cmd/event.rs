@@ -108,15 +108,10 @@ async fn follow(ctx: &Ctx, args: &EventsArgs) -> Result<()> {
             }
         };
         match ctx.with_name_hint(next, &names).await? {
-            FollowedItem::Event(event, text) => match ctx.settings.output {
-                Output::Json => {
-                    ctx.print.out(&crate::render::text::clean_json(&text))?;
-                }
-                Output::Table | Output::Wide | Output::Yaml | Output::Name | Output::Csv => {
-                    let line = events::line(&event, &ctx.clock(), ctx.print.out_theme());
-                    ctx.print.out(&line)?;
-                }
-            },
+            FollowedItem::Event(event, _) if ctx.is_for_people() => {
+                ctx.print.out(&events::line(&event, &ctx.clock(), ctx.print.out_theme()))?;
+            }
+            FollowedItem::Event(_, text) => ctx.print.out(&crate::render::text::clean_json(&text))?,
             FollowedItem::Missed(since, oldest) => ctx.print.err(&format!(
                 "warning: events after index {since} and up to {oldest} are no longer kept; some were missed"
             )),

@@ -19,16 +19,19 @@ pub(crate) fn list<T: Serialize + ?Sized>(
     list: &ListArgs,
     nothing: &str,
 ) -> Result<()> {
+    let theme = ctx.print.out_theme();
     match ctx.settings.output {
         Output::Json => json(ctx, &items),
         Output::Yaml => yaml(ctx, &items),
-        form @ (Output::Table | Output::Wide | Output::Name | Output::Csv) => {
-            let grid = grid(ctx.print.out_theme());
-            if grid.is_empty() && ctx.is_for_people() {
+        Output::Name => ctx.print.out(&grid(theme).names(list)?),
+        Output::Csv => ctx.print.out(&grid(theme).csv(list)?),
+        form @ (Output::Table | Output::Wide) => {
+            let grid = grid(theme);
+            if grid.is_empty() {
                 ctx.print.note(nothing);
                 return Ok(());
             }
-            rows(ctx, &grid, list, form)
+            ctx.print.out(&grid.table(list, form == Output::Wide, theme)?)
         }
     }
 }
@@ -52,14 +55,10 @@ pub(crate) fn one<T: Serialize>(
     text: impl FnOnce(Theme) -> String,
     grid: impl FnOnce(Theme) -> Grid,
 ) -> Result<()> {
-    match ctx.settings.output {
-        Output::Json => json(ctx, item),
-        Output::Yaml => yaml(ctx, item),
-        Output::Table | Output::Wide => ctx.print.out(&text(ctx.print.out_theme())),
-        form @ (Output::Name | Output::Csv) => {
-            rows(ctx, &grid(ctx.print.out_theme()), &ListArgs::default(), form)
-        }
+    if ctx.is_for_people() {
+        return ctx.print.out(&text(ctx.print.out_theme()));
     }
+    list(ctx, item, grid, &ListArgs::default(), "")
 }
 
 /// Prints a value that has no rows: as text, JSON or YAML.
@@ -77,17 +76,6 @@ pub(crate) fn text<T: Serialize>(
             "use -o json or -o yaml",
         )),
     }
-}
-
-fn rows(ctx: &Ctx, grid: &Grid, list: &ListArgs, form: Output) -> Result<()> {
-    let text = match form {
-        Output::Csv => grid.csv(list)?,
-        Output::Name => grid.names(list)?,
-        Output::Table | Output::Wide | Output::Json | Output::Yaml => {
-            grid.table(list, form == Output::Wide, ctx.print.out_theme())?
-        }
-    };
-    ctx.print.out(&text)
 }
 
 /// Prints indented JSON.
