@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use scrap_schema::api::{GrainState, GrainView, NodeState, NodeView};
+use scrap_schema::api::{GrainView, NodeView};
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
-use scrap_schema::spec::Labels;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Ctx, show};
@@ -22,30 +20,6 @@ const NODES: &str = "scrap_nodes";
 const GRAINS: &str = "scrap_grains";
 /// Beginnings of groups that SCRAP defines. A label cannot add a grain to them.
 const RESERVED: [&str; 3] = ["node_", "scrap_", "state_"];
-
-/// Variables of a grain.
-#[derive(Serialize)]
-struct GrainVariables<'a> {
-    ansible_connection: &'static str,
-    /// The Python of the grain is unknown, and its discovery needs no warning.
-    ansible_python_interpreter: &'static str,
-    scrap_grain: &'a Name,
-    scrap_state: GrainState,
-    scrap_labels: &'a Labels,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    scrap_node: Option<&'a Name>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    scrap_address: Option<IpAddr>,
-}
-
-/// Variables of a node.
-#[derive(Serialize)]
-struct NodeVariables<'a> {
-    ansible_host: &'a str,
-    scrap_role: &'static str,
-    scrap_state: NodeState,
-    scrap_labels: &'a Labels,
-}
 
 /// Hosts with their variables, and groups with their hosts.
 struct Inventory {
@@ -84,11 +58,11 @@ impl Inventory {
         };
         for node in nodes {
             let host = host(&node.metadata.name, "node");
-            inventory.add(&host, [NODES.to_owned()], json!(node_variables(node)));
+            inventory.add(&host, [NODES.to_owned()], node_variables(node));
         }
         for grain in grains {
             let host = host(&grain.metadata.name, "grain");
-            inventory.add(&host, groups_of(grain), json!(grain_variables(grain)));
+            inventory.add(&host, groups_of(grain), grain_variables(grain));
         }
         inventory
     }
@@ -116,29 +90,36 @@ impl Inventory {
     }
 }
 
-fn node_variables(node: &NodeView) -> NodeVariables<'_> {
+/// Returns the variables of a node.
+fn node_variables(node: &NodeView) -> Value {
     let address = node.status.addresses.api.as_str();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    NodeVariables {
-        ansible_host: host.trim_start_matches('[').trim_end_matches(']'),
-        scrap_role: node.status.role.word(),
-        scrap_state: node.status.state,
-        scrap_labels: &node.metadata.labels,
-    }
+    json!({
+        "ansible_host": host.trim_start_matches('[').trim_end_matches(']'),
+        "scrap_role": node.status.role.word(),
+        "scrap_state": node.status.state,
+        "scrap_labels": node.metadata.labels,
+    })
 }
 
-fn grain_variables(grain: &GrainView) -> GrainVariables<'_> {
+/// Returns the variables of a grain.
+fn grain_variables(grain: &GrainView) -> Value {
     let status = &grain.status;
-    let address6 = status.address6.map(IpAddr::from);
-    GrainVariables {
-        ansible_connection: "scrap.cluster.grain",
-        ansible_python_interpreter: "auto_silent",
-        scrap_grain: &grain.metadata.name,
-        scrap_state: status.state,
-        scrap_labels: &grain.metadata.labels,
-        scrap_node: status.node.as_ref(),
-        scrap_address: status.address.map(IpAddr::from).or(address6),
+    let mut variables = json!({
+        "ansible_connection": "scrap.cluster.grain",
+        // The Python of the grain is unknown, and its discovery needs no warning.
+        "ansible_python_interpreter": "auto_silent",
+        "scrap_grain": grain.metadata.name,
+        "scrap_state": status.state,
+        "scrap_labels": grain.metadata.labels,
+    });
+    if let Some(node) = &status.node {
+        variables["scrap_node"] = json!(node);
     }
+    if let Some(address) = status.address.map(IpAddr::V4).or(status.address6.map(IpAddr::V6)) {
+        variables["scrap_address"] = json!(address);
+    }
+    variables
 }
 
 /// Returns the groups of a grain: by node, state and labels.
