@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use scrap_schema::api::OperationView;
 use scrap_schema::id::OperationId;
 use scrap_schema::problem::{Code, Exit, FieldError, Problem};
+use scrap_schema::strict::nearest;
 use thiserror::Error;
 
 /// The result of a command, or of one of its steps.
@@ -142,6 +143,11 @@ pub(crate) fn lower_first_letter(text: &str) -> String {
     characters
         .next()
         .map_or_else(String::new, |first| first.to_lowercase().chain(characters).collect())
+}
+
+/// Returns the hint for a misspelt word, if one of the known ones is similar.
+pub(crate) fn did_you_mean<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+    nearest(word, known).map(|near| format!("did you mean `{near}`?"))
 }
 
 fn count_faults(faults: &[(String, FieldError)]) -> String {

@@ -9,12 +9,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use scrap_schema::api::API_PORT;
-use scrap_schema::strict::nearest;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
 
 use crate::cli::{ColorWhen, GlobalArgs, Output, ProgressForm};
 use crate::client::SOCKET;
-use crate::failure::{CommandFailure, Result};
+use crate::failure::{CommandFailure, Result, did_you_mean};
 use crate::settings::config::{ConfigFile, Context};
 use crate::settings::local_node::LocalNodes;
 
@@ -241,8 +240,8 @@ fn context<'a>(
         return Ok(Some((name, context)));
     }
     let names: Vec<&str> = config.contexts.keys().map(String::as_str).collect();
-    let hint = match (nearest(name, names.iter().copied()), names.is_empty()) {
-        (Some(near), _) => format!("did you mean `{near}`?"),
+    let hint = match (did_you_mean(name, names.iter().copied()), names.is_empty()) {
+        (Some(hint), _) => hint,
         (None, true) => {
             "`scrapctl token create NAME` on a node of the cluster prints the command that adds it"
                 .to_owned()

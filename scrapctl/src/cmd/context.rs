@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use scrap_schema::access::Role;
-use scrap_schema::strict::nearest;
 use scrap_wire::{ConnectionString, InvalidConnectionString};
 use serde::Serialize;
 
 use super::{Ctx, login, show};
 use crate::cli::{ContextAddArgs, ContextCommand, ListArgs};
 use crate::client::without_scheme;
-use crate::failure::{CommandFailure, Result};
+use crate::failure::{CommandFailure, Result, did_you_mean};
 use crate::render::grid::{Cell, Column, Grid};
 use crate::render::text::Theme;
 use crate::settings::config::{ConfigFile, Context, load, save};
@@ -144,10 +143,8 @@ fn find_context_name(config: &ConfigFile, name: &str) -> Result<String> {
     if config.contexts.contains_key(name) {
         return Ok(name.to_owned());
     }
-    let hint = match nearest(name, config.contexts.keys().map(String::as_str)) {
-        Some(near) => format!("did you mean `{near}`?"),
-        None => "list all with: scrapctl context ls".to_owned(),
-    };
+    let hint = did_you_mean(name, config.contexts.keys().map(String::as_str))
+        .unwrap_or_else(|| "list all with: scrapctl context ls".to_owned());
     Err(CommandFailure::Missing { message: format!("there is no context `{name}`"), hint })
 }
 

@@ -4,13 +4,12 @@ use scrap_schema::api::{CloneBody, GrainView, RestoreBody, ServicesView, Snapsho
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
-use scrap_schema::strict::nearest;
 
 use super::names::GRAIN;
 use super::{Ctx, grain, show, snapshots};
 use crate::cli::{CloneArgs, RestoreArgs, ServicesArgs, SnapshotArgs, WaitArgs};
 use crate::client::call::ApiCall;
-use crate::failure::{CommandFailure, Result};
+use crate::failure::{CommandFailure, Result, did_you_mean};
 use crate::render::services as render;
 use crate::render::text::join_names;
 
@@ -96,8 +95,8 @@ async fn snapshot_hint(
         let snapshots = view.status.snapshots.iter();
         let names: Vec<String> =
             snapshots.map(scrap_schema::snapshot::Snapshot::name_or_guid).collect();
-        problem.hint = Some(match nearest(wanted, names.iter().map(String::as_str)) {
-            Some(near) => format!("did you mean `{near}`?"),
+        problem.hint = Some(match did_you_mean(wanted, names.iter().map(String::as_str)) {
+            Some(hint) => hint,
             None if names.is_empty() => {
                 format!("the automatic ones have no names: scrapctl snapshots {grain}")
             }

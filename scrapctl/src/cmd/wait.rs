@@ -9,14 +9,13 @@ use scrap_schema::api::{
 use scrap_schema::codes::{ConditionReason, ConditionType};
 use scrap_schema::id::{InvalidId, Name, OperationId};
 use scrap_schema::problem::Code;
-use scrap_schema::strict::nearest;
 use scrap_schema::unit::Span;
 
 use super::names::{GRAIN, NODE};
 use super::{Ctx, operation};
 use crate::cli::WaitForArgs;
 use crate::client::call::ApiCall;
-use crate::failure::{CommandFailure, Result};
+use crate::failure::{CommandFailure, Result, did_you_mean};
 use crate::render;
 
 /// Pause between two requests.
@@ -319,10 +318,8 @@ fn find_condition<T: Clone>(kind: &str, condition: &str, known: &[(&str, T)]) ->
         return Ok(value.clone());
     }
     let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-    let hint = match nearest(condition, names.iter().copied()) {
-        Some(near) => format!("did you mean `{near}`?"),
-        None => format!("the conditions are {}", names.join(", ")),
-    };
+    let hint = did_you_mean(condition, names.iter().copied())
+        .unwrap_or_else(|| format!("the conditions are {}", names.join(", ")));
     let message = format!("unknown condition `{condition}` for a {kind}");
     Err(CommandFailure::Usage { message, hint: Some(hint) })
 }

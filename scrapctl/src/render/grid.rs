@@ -2,13 +2,12 @@
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{Cell as TableCell, CellAlignment, ContentArrangement, Table};
-use scrap_schema::strict::nearest;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
 use super::text::{LocalClock, Theme, Tone, clean, short_size};
 use crate::cli::ListArgs;
-use crate::failure::{CommandFailure, Result};
+use crate::failure::{CommandFailure, Result, did_you_mean};
 
 /// A column. Its key must not change: it is the header in CSV and the argument of `--columns` and `--sort`.
 #[derive(Debug, Clone, Copy)]
@@ -195,10 +194,8 @@ impl Grid {
         });
         found.ok_or_else(|| {
             let keys: Vec<&str> = self.columns.iter().map(|column| column.key).collect();
-            let hint = match nearest(&column_name, keys.iter().copied()) {
-                Some(near) => format!("did you mean `{near}`?"),
-                None => format!("the columns are: {}", keys.join(", ")),
-            };
+            let hint = did_you_mean(&column_name, keys.iter().copied())
+                .unwrap_or_else(|| format!("the columns are: {}", keys.join(", ")));
             CommandFailure::usage_with_hint(format!("there is no column `{name}`"), hint)
         })
     }
