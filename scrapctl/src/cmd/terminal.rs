@@ -33,29 +33,23 @@ pub(crate) fn window() -> Window {
 }
 
 /// The local terminal in raw mode. Restores the previous settings when dropped.
-struct RawMode(Option<Termios>);
+struct RawMode(Termios);
 
 impl RawMode {
-    fn of(ctx: &Ctx) -> Self {
-        if !ctx.settings.environment.stdin_tty {
-            return Self(None);
-        }
-        let Ok(before) = tcgetattr(rustix::stdio::stdin()) else { return Self(None) };
+    /// Switches to raw mode. Returns `None` if this is not possible.
+    fn enter() -> Option<Self> {
+        let before = tcgetattr(rustix::stdio::stdin()).ok()?;
         let mut raw = before.clone();
         raw.make_raw();
-        match tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, &raw) {
-            Ok(()) => Self(Some(before)),
-            Err(_) => Self(None),
-        }
+        tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, &raw).ok()?;
+        Some(Self(before))
     }
 }
 
 impl Drop for RawMode {
     fn drop(&mut self) {
-        if let Some(before) = &self.0 {
-            // Ignored: the error cannot be reported anywhere.
-            let _ = tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, before);
-        }
+        // Ignored: the error cannot be reported anywhere.
+        let _ = tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, &self.0);
     }
 }
 
@@ -72,7 +66,7 @@ pub(crate) async fn run_interactive(
     if leaves {
         ctx.print.note("Ctrl-] detaches from the console");
     }
-    let raw = RawMode::of(ctx);
+    let raw = if ctx.settings.environment.stdin_tty { RawMode::enter() } else { None };
     let typing = send_input(frames, leaves, ctx.settings.environment.stdin_tty);
     let status = tokio::select! {
         status = print_output(ctx, response) => status,
