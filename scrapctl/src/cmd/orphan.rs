@@ -8,7 +8,7 @@ use scrap_schema::api::{
 };
 use scrap_schema::problem::Code;
 
-use super::{Ctx, grain, operation, show};
+use super::{Ctx, grain, show};
 use crate::cli::{
     ListArgs, OrphanCommand, OrphanCopyArgs, OrphanDecisionArgs, OrphanForkArgs, WaitArgs,
 };
@@ -71,11 +71,7 @@ async fn discard(ctx: &Ctx, args: OrphanDecisionArgs) -> Result<()> {
 }
 
 async fn plan_or_start(ctx: &Ctx, call: &ApiCall, dry_run: bool, wait: WaitArgs) -> Result<()> {
-    let reply = with_id_hint(ctx.client.send(call).await)?;
-    if dry_run {
-        return grain::show_plan(ctx, &reply.json()?);
-    }
-    operation::finish(ctx, vec![reply.json()?], wait).await
+    with_id_hint(grain::start_or_plan(ctx, call, dry_run, &[], wait).await)
 }
 
 async fn get_orphan(ctx: &Ctx, id: &str) -> Result<OrphanView> {
