@@ -4,10 +4,12 @@ use scrap_schema::api::{
     GrainView, MetadataView, NetworkView, NodeView, PolicyView, TargetView, VolumeView,
 };
 use scrap_schema::id::Name;
-use scrap_schema::kind::{Grains, Kind, Networks, Nodes, Noun, Policies, Targets, Volumes};
+use scrap_schema::kind::{
+    Grains, Kind, Networks, Nodes, NotifierView, Notifiers, Noun, Policies, Targets, Volumes,
+};
 use scrap_schema::manifest::{Manifest, ManifestForm, Metadata};
 
-use super::{Ctx, grain, show};
+use super::{Ctx, grain, notify, show};
 use crate::cli::{ListArgs, ObjectCommand, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -128,6 +130,7 @@ objects! {
     Policies: PolicyView, policies::grid;
     Networks: NetworkView, networks::grid;
     Targets: TargetView, targets::grid;
+    Notifiers: NotifierView, notify::grid;
 }
 
 impl Managed for Policies {

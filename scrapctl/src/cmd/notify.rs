@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use reqwest::Url;
-use scrap_schema::api::{ClusterView, MetadataView};
+use scrap_schema::api::ClusterView;
 use scrap_schema::id::Name;
 use scrap_schema::kind::{
     Kind as _, NotifierService, NotifierSpec, NotifierTest, NotifierView, Notifiers,
@@ -12,7 +12,7 @@ use scrap_schema::kind::{
 use scrap_schema::problem::Code;
 use scrap_schema::strict::Validate as _;
 
-use super::kinds::{self, Managed, Object};
+use super::kinds::{self, Managed};
 use super::{Ctx, grain, operation, show};
 use crate::cli::{NotifyAddArgs, NotifyCommand, ObjectCommand};
 use crate::client::call::ApiCall;
@@ -223,22 +223,17 @@ async fn send_tests(ctx: &Ctx, notifiers: &[(&Name, &Name)]) -> Result<Option<Na
     Ok(results.iter().find(|(.., error)| error.is_some()).map(|(name, ..)| Name::clone(name)))
 }
 
-impl Object for Notifiers {
-    fn grid(all: &[NotifierView], theme: Theme) -> Grid {
-        let row = |it: &NotifierView| {
-            vec![
-                Cell::new(it.metadata.name.as_str()).tone(Tone::Strong),
-                Cell::new(it.spec.service.to_string()),
-                Cell::new(it.status.outbox.len().to_string()),
-                Cell::optional(it.status.error.as_ref(), theme),
-            ]
-        };
-        Grid::new(COLUMNS, all.iter().map(row).collect())
-    }
-
-    fn parts(view: &NotifierView) -> (&MetadataView, NotifierSpec) {
-        (&view.metadata, view.spec.clone())
-    }
+/// Returns the table of `notify ls`.
+pub(super) fn grid(all: &[NotifierView], theme: Theme) -> Grid {
+    let row = |it: &NotifierView| {
+        vec![
+            Cell::new(it.metadata.name.as_str()).tone(Tone::Strong),
+            Cell::new(it.spec.service.to_string()),
+            Cell::new(it.status.outbox.len().to_string()),
+            Cell::optional(it.status.error.as_ref(), theme),
+        ]
+    };
+    Grid::new(COLUMNS, all.iter().map(row).collect())
 }
 
 impl Managed for Notifiers {
@@ -248,32 +243,21 @@ impl Managed for Notifiers {
 
     fn info(ctx: &Ctx, view: &NotifierView, theme: Theme) -> String {
         let (NotifierView { spec, status, .. }, clock) = (view, ctx.clock());
-        let mut text = theme.paint(Tone::Strong, view.metadata.name.as_str()) + "\n";
-        field(&mut text, "service", &spec.service.to_string());
-        field(&mut text, "secret", spec.secret.as_str());
-        spec.to.iter().for_each(|recipient| field(&mut text, "to", recipient));
-        spec.severity.iter().for_each(|it| field(&mut text, "severity", &format!("at least {it}")));
-        spec.grains.iter().for_each(|grain| field(&mut text, "grain", grain.as_str()));
+        let mut text = theme.heading(view.metadata.name.as_str());
+        let mut field = |word: &str, value: &str| field(&mut text, word, value);
+        field("service", &spec.service.to_string());
+        field("secret", spec.secret.as_str());
+        spec.to.iter().for_each(|recipient| field("to", recipient));
+        spec.severity.iter().for_each(|it| field("severity", &format!("at least {it}")));
+        spec.grains.iter().for_each(|grain| field("grain", grain.as_str()));
         if spec.service != NotifierService::Ping {
-            field(
-                &mut text,
-                "delivered",
-                &status
-                    .delivered
-                    .map_or_else(|| "no message yet".to_owned(), |at| clock.format_time(at)),
-            );
+            let delivered = status.delivered.map(|at| clock.format_time(at));
+            field("delivered", delivered.as_deref().unwrap_or("no message yet"));
         }
         if let (Some(error), Some(since)) = (&status.error, status.failing_since) {
-            field(
-                &mut text,
-                "fails",
-                &format!("since {}: {}", clock.format_time(since), clean(error)),
-            );
+            field("fails", &format!("since {}: {}", clock.format_time(since), clean(error)));
         }
-        status
-            .outbox
-            .iter()
-            .for_each(|message| field(&mut text, "waiting", &clean(&message.title)));
+        status.outbox.iter().for_each(|message| field("waiting", &clean(&message.title)));
         text
     }
 }
