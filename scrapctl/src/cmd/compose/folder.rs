@@ -111,7 +111,7 @@ impl Folder {
         let is_fatal = |it: &Remark| self.is_checkout() && it.message == HIDES_ENCRYPTED.0;
         results
             .iter()
-            .filter_map(|(file, it)| Some(remark(file, it.as_ref().err()?, hint)))
+            .filter_map(|(file, it)| Some(Remark::about(file.clone(), it.as_ref().err()?, hint)))
             .chain(self.notices().into_iter().filter(is_fatal))
             .collect()
     }
@@ -120,19 +120,18 @@ impl Folder {
         let (notices, links) = (self.notices.borrow(), self.followed_links.borrow());
         let links = links.iter().map(|(link, target)| {
             let message = format!("this link reads `{}`, outside of the project", target.display());
-            remark(&link.to_string_lossy(), &message, "remove it unless the services may have that")
+            let hint = "remove it unless the services may have that";
+            Remark::about(link.display().to_string(), message, hint)
         });
-        let notices = notices.iter().map(|((message, hint), file)| remark(file, message, hint));
+        let notices = notices
+            .iter()
+            .map(|(&(message, hint), file)| Remark::about(file.clone(), message, hint));
         notices.chain(links).collect()
     }
 
     fn note(&self, notice: Notice, file: &str) {
         self.notices.borrow_mut().entry(notice).or_insert_with(|| file.to_owned());
     }
-}
-
-fn remark(file: &str, message: &str, hint: &str) -> Remark {
-    Remark { file: file.into(), line: None, message: message.into(), hint: Some(hint.into()) }
 }
 
 impl Files for Folder {

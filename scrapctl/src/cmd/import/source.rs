@@ -177,7 +177,7 @@ impl Source {
                 "{message}: {}{more}",
                 Vec::from_iter(items.into_iter().take(NAMED_MAX)).join(", ")
             );
-            Remark { file: self.name.clone(), line: None, message, hint: Some(hint.to_owned()) }
+            Remark::about(self.name.clone(), message, hint)
         };
         Ok(notices.into_iter().filter(|it| !it.0.is_empty()).map(remark).collect())
     }
