@@ -206,14 +206,14 @@ impl Load<'_> {
         let datasets = &self.local.host.datasets.beside(self.grain).map_err(local_error)?;
         let open = OpenTarget::open_in(self.local, datasets, &self.source.target, false).await?;
         let replaced = async {
-            let fetch =
-                open.target.check_out(datasets, &self.source.backup.location, None, &self.progress);
+            let location = self.location();
+            let fetch = open.target.check_out(datasets, &location, None, &self.progress);
             let Some(files) = self.obsolete.run_until_cancelled(fetch).await.transpose()? else {
                 return Ok(None);
             };
             datasets.ensure_head_mounted(self.grain).await?;
             let data = datasets.path(self.grain);
-            open.target.copy_out(&self.source.backup.location, files, &data).await?;
+            open.target.copy_out(&location, files, &data).await?;
             self.restore_top(&open).await.map(Some)
         };
         let replaced = replaced.await.map_err(|error| open.explain(error));
