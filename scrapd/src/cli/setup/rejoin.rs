@@ -35,11 +35,12 @@ pub(super) fn used_data_dir(config: &Config) -> anyhow::Result<DataDir> {
 
 /// Returns whether a file belongs to the identity of a node: its keys, marks and databases.
 fn is_identity_file(name: &str) -> bool {
-    let marks = [FILE, STALE_GENERATION, RECOVERING, UNFINISHED, last_run::FILE, "node.json.new"];
+    let marks = [FILE, STALE_GENERATION, RECOVERING, UNFINISHED, last_run::FILE];
     let databases =
         ["raft.db", "state.db", "snapshot-", restarts::FILE, outages::FILE, usage::FILE];
     is_trust_file(name)
-        || marks.contains(&name)
+        // A power cut can leave the temporary file of a write.
+        || marks.contains(&name.trim_end_matches(".new"))
         || name.starts_with(new_keys::FOLDER)
         || databases.iter().any(|prefix| name.starts_with(prefix))
 }
