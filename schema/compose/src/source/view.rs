@@ -15,6 +15,8 @@ const SECRETS: [&str; 9] =
     ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "SALT", "PRIVATE", "AUTH", "_PWD"];
 /// A shorter value of a variable can occur in a file by chance.
 const PASSWORD_MIN: usize = 8;
+/// Few names with a digit are this long.
+const RANDOM_MIN: usize = 16;
 
 fn names_a_secret(name: &str) -> bool {
     let name = name.to_uppercase();
@@ -42,9 +44,21 @@ fn shown_text(path: &str, file: &SourceFile, passwords: &[String]) -> Option<Str
         FileRole::Secret | FileRole::Variables => None,
         FileRole::Compose => text_of(file),
         FileRole::Bound if names_a_secret(name) || name.split('.').any(|it| it == "env") => None,
-        FileRole::Bound => text_of(file)
-            .filter(|text| !has_private_key(text) && !passwords.iter().any(|it| text.contains(it))),
+        FileRole::Bound => text_of(file).filter(|text| {
+            !has_private_key(text)
+                && !has_generated_secret(text)
+                && !passwords.iter().any(|it| text.contains(it))
+        }),
     }
+}
+
+/// Recognises a line such as `rpc_secret = "..."` with a random value.
+fn has_generated_secret(text: &str) -> bool {
+    let is_random = |word: &str| word.len() >= RANDOM_MIN && word.contains(char::is_numeric);
+    let has_value = |line: &str| {
+        line.split(|it: char| !it.is_alphanumeric() && !"+/".contains(it)).any(is_random)
+    };
+    text.lines().any(|line| names_a_secret(line) && has_value(line))
 }
 
 /// Recognises the forms of PEM, WireGuard and JSON files.

@@ -110,10 +110,15 @@ fn secret_file_stays_hidden_when_an_edit_binds_it() {
 }
 
 #[test]
-fn bound_file_is_hidden_if_it_contains_a_password_of_a_variable() {
-    let compose = with("volumes: [./a.yml:/a.yml:ro, ./b.yml:/b.yml:ro]");
+fn bound_file_is_hidden_if_it_contains_a_password() {
+    let compose = with("volumes: [./a.yml:/a.yml:ro, ./b.yml:/b.yml:ro, ./c.yml:/c.yml:ro]");
     let variables = (".env", "DB_USER=postgres\nDB_PASSWORD=\"Zq81xk3m\"\nKEY=db\n");
-    let bound = [variables, ("a.yml", "db: postgres:Zq81xk3m@db"), ("b.yml", "db: postgres@db")];
+    let bound = [
+        variables,
+        ("a.yml", "db: postgres:Zq81xk3m@db"),
+        ("b.yml", "db: postgres@db\nkey: /run/secrets/db"),
+        ("c.yml", "secret_key: 9f2c61ab07d3e5481b"),
+    ];
     let files = source::files(&accepted(run(compose, &bound)).source);
     let shown = files.iter().filter(|it| it.text.is_some()).map(|it| it.path.as_str());
     assert_eq!(Vec::from_iter(shown), ["compose.yaml", "b.yml"]);
