@@ -15,7 +15,7 @@ import { ago, bytesOf, count, size } from '../text/format';
 
 /** The words are those of `scrapctl`. */
 const NODE_STATES: Record<Schemas['NodeState'], [Tone, string]> = {
-  online: ['ok', 'online'], suspect: ['warn', 'unresponsive'], fenced: ['bad', 'offline, fenced'],
+  online: ['ok', 'online'], suspect: ['warn', 'unresponsive'], fenced: ['bad', 'offline'],
   away: ['warn', 'shut-down'],
 };
 const UNKNOWN = <span class="dim">–</span>;
