@@ -184,6 +184,14 @@ pub struct DryRun {
     pub hint: Option<String>,
 }
 
+impl DryRun {
+    /// Returns a plan without steps for an action that is not possible.
+    #[must_use]
+    pub fn refused(why: impl ToString) -> Self {
+        Self { refused: Some(why.to_string()), ..Self::default() }
+    }
+}
+
 /// `GET /v1/grains/{name}/services`: the services that the init of a grain reports.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ServicesView {

@@ -8,8 +8,7 @@
 //!
 //! **Never:** change the state. A preview works on a copy.
 
-use std::fmt;
-
+use scrap_schema::api::DryRun;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::{Loss, Work};
@@ -37,29 +36,6 @@ mod orphans;
 pub use downtime::{DowntimeForecast, forecast_downtime};
 pub use orphans::{data_missing_in_grain, discard, fork, promote};
 
-/// The result of a dry run.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Preview {
-    /// The steps, one sentence each.
-    pub steps: Vec<String>,
-    /// The most that would be lost.
-    pub loss: Option<Loss>,
-    /// Expected downtime of the grain in milliseconds.
-    pub expected_downtime_ms: Option<u64>,
-    /// Why it is not possible now.
-    pub refused: Option<String>,
-    /// Whether the request would be accepted nevertheless, and its operation would wait.
-    pub waits: bool,
-    /// A remedy for the operator.
-    pub hint: Option<String>,
-}
-
-impl Preview {
-    fn refused(why: impl fmt::Display) -> Self {
-        Self { refused: Some(why.to_string()), ..Self::default() }
-    }
-}
-
 /// Returns the fields of a new spec that restart the grain, as JSON pointers. All other changes apply while it runs.
 #[must_use]
 pub fn restart_causes(cluster: &Cluster, grain: &Grain, new: &GrainSpec) -> Vec<&'static str> {
@@ -80,7 +56,7 @@ pub fn migrate(
     grain: &Grain,
     to: Option<NodeId>,
     left_out: Option<&[String]>,
-) -> Preview {
+) -> DryRun {
     let view = PlannerInput { cluster, observed, now };
     let loads = Loads::of(cluster, observed, Some(grain.id));
     let from = grain.owner.map_or_else(|| "nowhere".to_owned(), |owner| cluster.node_name(owner));
@@ -95,7 +71,7 @@ pub fn migrate(
             };
             let hint = to.and_then(|to| wrong_node_hint(cluster, grain, to));
             let hint = Some(hint.unwrap_or_else(|| place_hint(cluster, grain)));
-            return Preview { hint, ..Preview::refused(refused) };
+            return DryRun { hint, ..DryRun::refused(refused) };
         }
     };
     let mut members = cluster.moved_with(grain);
@@ -112,7 +88,7 @@ pub fn migrate(
     };
     let forecast = forecast_downtime(cluster, observed, grain, Some(to));
     let [stop, start] = forecast.describe_measurements(grain);
-    Preview {
+    DryRun {
         steps: vec![
             first,
             format!("stop it on node {from} and take a final snapshot{stop}"),
@@ -121,7 +97,7 @@ pub fn migrate(
             format!("keep the data on node {from} as a copy"),
         ],
         expected_downtime_ms: grain.started.map(|_| forecast.total.ms()),
-        ..Preview::default()
+        ..DryRun::default()
     }
 }
 
@@ -132,7 +108,7 @@ fn titles(members: &[&Grain]) -> String {
 
 /// Previews the migration of these grains and volumes. They stop and start at the same time, so the slowest one
 /// determines the downtime.
-fn migrate_group(view: PlannerInput<'_>, members: &[&Grain], to: NodeId) -> Preview {
+fn migrate_group(view: PlannerInput<'_>, members: &[&Grain], to: NodeId) -> DryRun {
     let target = view.cluster.node_name(to);
     let running: Vec<&Grain> = members.iter().copied().filter(|it| it.should_run()).collect();
     let of_running = |step: String| Some(step).filter(|_| !running.is_empty());
@@ -144,7 +120,7 @@ fn migrate_group(view: PlannerInput<'_>, members: &[&Grain], to: NodeId) -> Prev
     let downtime =
         |it: &&Grain| forecast_downtime(view.cluster, view.observed, it, Some(to)).total.ms();
     let expected_downtime_ms = members.iter().map(downtime).max().filter(|_| !running.is_empty());
-    Preview { steps, expected_downtime_ms, ..Preview::default() }
+    DryRun { steps, expected_downtime_ms, ..DryRun::default() }
 }
 
 /// Describes the first step of a migration.
@@ -180,14 +156,14 @@ pub fn failover(
     now: Now,
     grain: &Grain,
     work: &Work,
-) -> Preview {
+) -> DryRun {
     let mut after = match state_with_request(cluster, now, work) {
         Ok(after) => after,
-        Err(refusal) => return Preview::refused(refusal),
+        Err(refusal) => return DryRun::refused(refusal),
     };
     let has_countdown = end_countdown(&mut after, grain.owner);
     let (Some(owner), Some(grain)) = (grain.owner, after.grains.get(&grain.id)) else {
-        return Preview::refused(format!("grain {} is not placed yet", grain.name));
+        return DryRun::refused(format!("grain {} is not placed yet", grain.name));
     };
     let mut steps = Vec::new();
     if has_countdown {
@@ -206,7 +182,7 @@ pub fn failover(
                 None => {
                     let hint = held.hint(&after);
                     let waits = failover_waits(view, grain, &held);
-                    return Preview { hint, waits, ..Preview::refused(held.reason) };
+                    return DryRun { hint, waits, ..DryRun::refused(held.reason) };
                 }
             }
         }
@@ -219,7 +195,7 @@ pub fn failover(
     let hint = held.as_ref().and_then(|held| held.hint(&after));
     let waits = held.as_ref().is_some_and(|held| failover_waits(view, grain, held));
     let refused = held.map(|held| held.reason.to_string());
-    Preview { steps, loss, expected_downtime_ms: None, refused, waits, hint }
+    DryRun { steps, loss, expected_downtime_ms: None, refused, waits, hint }
 }
 
 /// Describes the failover of a grain, or of a group with the loss of each member.
@@ -303,11 +279,11 @@ pub fn confirmed_off(
     now: Now,
     node: NodeId,
     command: Command,
-) -> Result<Preview, Refusal> {
+) -> Result<DryRun, Refusal> {
     let after = state_after(cluster, now, command)?;
     let view = PlannerInput { cluster: &after, observed, now };
     let mut loads = Loads::of(&after, observed, None);
-    let (mut preview, mut chosen) = (Preview::default(), Promotions::new());
+    let (mut preview, mut chosen) = (DryRun::default(), Promotions::new());
     let name = after.node_name(node);
     preview
         .steps
@@ -408,9 +384,9 @@ pub fn without_room(cluster: &Cluster) -> Vec<(&Grain, String)> {
 
 /// Previews a drain.
 #[must_use]
-pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> Preview {
+pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> DryRun {
     let name = cluster.node_name(node);
-    let mut preview = Preview::default();
+    let mut preview = DryRun::default();
     // The node counts as cordoned, so that nothing is planned onto it.
     let mut drained = cluster.clone();
     if let Some(node) = drained.nodes.get_mut(&node) {

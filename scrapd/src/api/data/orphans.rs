@@ -23,7 +23,7 @@ use crate::api::request::input::{ApiRequest, Named, QueryParams};
 use crate::api::request::state::{Api, find_grain, fresh_operation, new_id};
 use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
 use crate::api::view;
-use crate::api::workloads::grains::actions::{self, as_dry_run, start_operation};
+use crate::api::workloads::grains::actions::{self, start_operation};
 use crate::grains::orphans::{self, OrphanError};
 use crate::logging::chain;
 
@@ -85,7 +85,7 @@ pub(crate) async fn fork(api: Api, Named(id): Named, request: OperationRequest) 
     if dry_run {
         api.ensure_linearizable().await?;
         return api.respond(|input| {
-            Ok(as_dry_run(preview::fork(input.cluster, input.observed, input.now, &orphan, &text)))
+            Ok(preview::fork(input.cluster, input.observed, input.now, &orphan, &text))
         });
     }
     let OrphanKey { grain: of, epoch, node } = orphan.key;

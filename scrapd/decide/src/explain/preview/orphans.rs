@@ -1,11 +1,12 @@
 //! Previews of requests for orphans, and of the effects on their grains.
 
+use scrap_schema::api::DryRun;
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::time::{Now, Timestamp};
 
-use super::{Preview, forecast_downtime, state_after};
+use super::{forecast_downtime, state_after};
 use crate::apply::proposal_policy::require_platform;
 use crate::facts::observed::Observed;
 use crate::leader::plan::{BlockedReason, PlannerInput};
@@ -20,16 +21,16 @@ fn preview_request(
     now: Now,
     work: Work,
     definition: Option<GrainDefinition>,
-) -> Preview {
+) -> DryRun {
     let operation = OperationId(u128::MAX);
     let command = Command::StartOperation { operation, work, definition };
     let checked = require_platform(cluster, &command);
     match checked.and_then(|()| state_after(cluster, now, command)) {
-        Ok(_) => Preview::default(),
+        Ok(_) => DryRun::default(),
         Err(Refusal::Impossible { why, hint }) => {
-            Preview { hint: Some(hint), ..Preview::refused(why) }
+            DryRun { hint: Some(hint), ..DryRun::refused(why) }
         }
-        Err(refusal) => Preview::refused(refusal),
+        Err(refusal) => DryRun::refused(refusal),
     }
 }
 
@@ -47,7 +48,7 @@ pub fn promote(
     now: Now,
     grain: &Grain,
     orphan: &Orphan,
-) -> Preview {
+) -> DryRun {
     let view = PlannerInput { cluster, observed, now };
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let mut preview = preview_request(cluster, now, Work::Promote { grain: of, epoch, node }, None);
@@ -129,7 +130,7 @@ fn newest_write(view: PlannerInput<'_>, grain: &Grain) -> Option<Timestamp> {
 
 /// Previews the removal of an orphan.
 #[must_use]
-pub fn discard(cluster: &Cluster, observed: &Observed, now: Now, orphan: &Orphan) -> Preview {
+pub fn discard(cluster: &Cluster, observed: &Observed, now: Now, orphan: &Orphan) -> DryRun {
     let view = PlannerInput { cluster, observed, now };
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let mut preview =
@@ -172,7 +173,7 @@ pub fn fork(
     now: Now,
     orphan: &Orphan,
     definition: &GrainDefinition,
-) -> Preview {
+) -> DryRun {
     let view = PlannerInput { cluster, observed, now };
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let work = Work::Fork { grain: GrainId(u128::MAX), of, epoch, node };

@@ -13,7 +13,6 @@ use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Named};
 use crate::api::request::state::{Api, find_node, json_response};
 use crate::api::view::ViewInput;
-use crate::api::workloads::grains::actions::as_dry_run;
 use crate::logging::chain;
 
 /// Maximum length of a person's name, in bytes.
@@ -63,7 +62,7 @@ fn confirm_off_plan(
     let command = confirm_off_command(input, name, confirmation)?;
     let plan = preview::confirmed_off(input.cluster, input.observed, input.now, node, command);
     Ok(match plan {
-        Ok(preview) => as_dry_run(preview),
+        Ok(plan) => plan,
         Err(refusal) => {
             let problem = ApiError::from(refusal).problem;
             DryRun { refused: Some(problem.detail), hint: problem.hint, ..DryRun::default() }

@@ -1,7 +1,7 @@
 //! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
 
 use scrap_decide::explain::health::{has_program_failed, unchanged_volumes, unrestored_children};
-use scrap_decide::explain::preview::{self, Preview};
+use scrap_decide::explain::preview;
 use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::replication::snapshot_choice::user_name;
 use scrap_decide::state::cluster::{Cluster, Grain, Stage};
@@ -202,11 +202,11 @@ fn with_target(api: &Api, name: &str, to: Option<&Name>) -> ApiResult<(Grain, Op
 pub(crate) async fn dry_run(
     api: &Api,
     work: Work,
-    preview: impl FnOnce(&ViewInput<'_>) -> Preview,
+    preview: impl FnOnce(&ViewInput<'_>) -> DryRun,
 ) -> ApiResult {
     api.ensure_linearizable().await?;
     api.respond(|input| {
-        let mut dry = as_dry_run(preview(input));
+        let mut dry = preview(input);
         // The plan contains the hint that the work itself would get.
         if let Err(refusal) = preview::state_with_request(input.cluster, input.now, &work) {
             let problem = ApiError::from(refusal).problem;
@@ -216,11 +216,6 @@ pub(crate) async fn dry_run(
         }
         Ok(dry)
     })
-}
-
-pub(crate) fn as_dry_run(preview: Preview) -> DryRun {
-    let Preview { steps, loss, expected_downtime_ms, refused, waits, hint } = preview;
-    DryRun { steps, loss, expected_downtime_ms, refused, waits, hint }
 }
 
 /// Creates a snapshot with a name.
@@ -275,7 +270,7 @@ fn require_known_version(grain: &Grain, snapshot: &Snapshot) -> ApiResult<()> {
     )))
 }
 
-fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) -> Preview {
+fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) -> DryRun {
     let name = &grain.name;
     let owner = grain.owner.map(|owner| input.cluster.node_name(owner)).unwrap_or_default();
     let mut steps = Vec::from_iter(interrupted_users(input.cluster, grain));
@@ -299,7 +294,7 @@ fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) ->
     }
     steps.extend(unchanged_volumes(&grain.spec, "this"));
     steps.extend(unrestored_children(&grain.children));
-    Preview { steps, ..Preview::default() }
+    DryRun { steps, ..DryRun::default() }
 }
 
 /// Describes which grains the restore of a volume stops.

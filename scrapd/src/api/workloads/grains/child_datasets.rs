@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_decide::explain::preview::Preview;
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_decide::state::rules::{
     adopting_node, data_left_behind, uncopied_data, uncopied_data_hint,
@@ -84,8 +83,8 @@ pub(crate) fn add_to_move(
     grain: GrainId,
     to: Option<NodeId>,
     accepted: bool,
-    mut preview: Preview,
-) -> Preview {
+    mut preview: DryRun,
+) -> DryRun {
     if accepted {
         let data =
             cluster.grains.get(&grain).into_iter().flat_map(|grain| left_by_group(cluster, grain));
