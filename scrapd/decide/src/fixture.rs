@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 
 use crate::apply::{Applied, apply};
 use crate::facts::observed::Observed;
+use crate::leader::PlannerInput;
 use crate::state::check::check_invariants;
 use crate::state::cluster::{Cluster, Grain, Key, Outcome};
 use crate::state::refusal::Refusal;
@@ -53,6 +54,11 @@ impl TestCluster {
             .push(VolumeMount { name: Some(photos.name.clone()), ..VolumeMount::default() });
         self.cluster.names.insert(photos.name.clone(), PHOTOS);
         self.cluster.grains.insert(PHOTOS, photos);
+    }
+
+    /// Returns the input of the planners and of their previews.
+    pub(crate) fn planner_input(&self) -> PlannerInput<'_> {
+        PlannerInput { cluster: &self.cluster, observed: &self.observed, now: self.now }
     }
 
     /// Creates a cluster of online data nodes with the names n1, n2, …

@@ -33,13 +33,12 @@ use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::time::Now;
 
 use self::operations::stalled;
-use self::plan::PlannerInput;
 use crate::facts::observed::Observed;
 use crate::placement::Loads;
 use crate::state::cluster::{Cluster, EpochRejection, Grain, Stage};
 use crate::state::rules::{may_run, start_obstacle};
 
-pub use self::plan::{Blocked, BlockedReason, ClusterPlan, Subject};
+pub use self::plan::{Blocked, BlockedReason, ClusterPlan, PlannerInput, Subject};
 
 /// Returns the plan for the cluster.
 #[must_use]

@@ -50,14 +50,12 @@ const SWITCH_MS: u64 = 300;
 /// Previews a migration. `left_out` describes what snapshots of the grain do not contain. `None`: this is unknown.
 #[must_use]
 pub fn migrate(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
+    view: PlannerInput<'_>,
     grain: &Grain,
     to: Option<NodeId>,
     left_out: Option<&[String]>,
 ) -> DryRun {
-    let view = PlannerInput { cluster, observed, now };
+    let PlannerInput { cluster, observed, .. } = view;
     let loads = Loads::of(cluster, observed, Some(grain.id));
     let from = grain.owner.map_or_else(|| "nowhere".to_owned(), |owner| cluster.node_name(owner));
     let to = match migration::target(view, grain, to, &loads) {
@@ -150,14 +148,8 @@ fn missing_data_text(pending: Bytes, lag: Option<Span>, grain: &Grain) -> String
 
 /// Previews a failover that an operator requests with this work.
 #[must_use]
-pub fn failover(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
-    grain: &Grain,
-    work: &Work,
-) -> DryRun {
-    let mut after = match state_with_request(cluster, now, work) {
+pub fn failover(view: PlannerInput<'_>, grain: &Grain, work: &Work) -> DryRun {
+    let mut after = match state_with_request(view, work) {
         Ok(after) => after,
         Err(refusal) => return DryRun::refused(refusal),
     };
@@ -171,8 +163,8 @@ pub fn failover(
         let owner = after.node_name(owner);
         steps.push(format!("wait until node {owner} is fenced and {end}"));
     }
-    let view = PlannerInput { cluster: &after, observed, now };
-    let loads = Loads::of(&after, observed, None);
+    let view = PlannerInput { cluster: &after, ..view };
+    let loads = Loads::of(&after, view.observed, None);
     let (promotions, held) = match failover::choose_all(view, grain, &loads) {
         Ok(promotions) => (promotions, None),
         Err(reason) => {
@@ -244,14 +236,12 @@ fn end_countdown(after: &mut Cluster, owner: Option<NodeId>) -> bool {
 /// # Errors
 /// Returns the loss, the limit, and the command that accepts the loss.
 pub fn check_loss_limit(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
+    view: PlannerInput<'_>,
     grain: GrainId,
     work: &Work,
 ) -> Result<(), Refusal> {
     // If the state does not permit the request, `apply` rejects it with the reason.
-    let Ok(mut after) = state_with_request(cluster, now, work) else {
+    let Ok(mut after) = state_with_request(view, work) else {
         return Ok(());
     };
     let Some(owner) = after.grains.get(&grain).and_then(|grain| grain.owner) else {
@@ -259,8 +249,8 @@ pub fn check_loss_limit(
     };
     end_countdown(&mut after, Some(owner));
     let Some(grain) = after.grains.get(&grain) else { return Ok(()) };
-    let view = PlannerInput { cluster: &after, observed, now };
-    let chosen = failover::choose_all(view, grain, &Loads::of(&after, observed, None));
+    let (cluster, view) = (view.cluster, PlannerInput { cluster: &after, ..view });
+    let chosen = failover::choose_all(view, grain, &Loads::of(&after, view.observed, None));
     let Err(reason) = chosen else { return Ok(()) };
     let &BlockedReason::LossTooLarge { loss, limit, .. } = reason.cause() else { return Ok(()) };
     let again = FailoverOptions::with(work).accepting(loss).command(cluster, grain.name.as_str());
@@ -274,15 +264,13 @@ pub fn check_loss_limit(
 /// # Errors
 /// Returns why the state does not permit the command.
 pub fn confirmed_off(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
+    view: PlannerInput<'_>,
     node: NodeId,
     command: Command,
 ) -> Result<DryRun, Refusal> {
-    let after = state_after(cluster, now, command)?;
-    let view = PlannerInput { cluster: &after, observed, now };
-    let mut loads = Loads::of(&after, observed, None);
+    let after = state_after(view.cluster, view.now, command)?;
+    let view = PlannerInput { cluster: &after, ..view };
+    let mut loads = Loads::of(&after, view.observed, None);
     let (mut preview, mut chosen) = (DryRun::default(), Promotions::new());
     let name = after.node_name(node);
     preview
@@ -356,9 +344,10 @@ fn preview_grain_failover<'a>(
 ///
 /// # Errors
 /// Returns why the state does not permit it.
-pub fn state_with_request(cluster: &Cluster, now: Now, work: &Work) -> Result<Cluster, Refusal> {
+pub fn state_with_request(view: PlannerInput<'_>, work: &Work) -> Result<Cluster, Refusal> {
     let (operation, work) = (OperationId(u128::MAX), work.clone());
-    state_after(cluster, now, Command::StartOperation { operation, work, definition: None })
+    let command = Command::StartOperation { operation, work, definition: None };
+    state_after(view.cluster, view.now, command)
 }
 
 /// Returns a copy of the state after a command.
@@ -384,7 +373,8 @@ pub fn without_room(cluster: &Cluster) -> Vec<(&Grain, String)> {
 
 /// Previews a drain.
 #[must_use]
-pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> DryRun {
+pub fn drain(view: PlannerInput<'_>, node: NodeId) -> DryRun {
+    let cluster = view.cluster;
     let name = cluster.node_name(node);
     let mut preview = DryRun::default();
     // The node counts as cordoned, so that nothing is planned onto it.
@@ -392,8 +382,8 @@ pub fn drain(cluster: &Cluster, observed: &Observed, now: Now, node: NodeId) -> 
     if let Some(node) = drained.nodes.get_mut(&node) {
         node.spec.cordoned = true;
     }
-    let mut loads = Loads::of(&drained, observed, None);
-    let view = PlannerInput { cluster: &drained, observed, now };
+    let mut loads = Loads::of(&drained, view.observed, None);
+    let view = PlannerInput { cluster: &drained, ..view };
     for grain in cluster.grains.values().filter(|grain| grain.owner == Some(node)) {
         if loads.has_placed(grain) {
             continue;

@@ -64,10 +64,11 @@ pub struct FencingRequest {
     pub how: FenceSpec,
 }
 
-/// The read-only input of the functions that plan for one grain.
+/// The read-only input of the functions that plan for one grain, and of their previews.
 #[derive(Clone, Copy)]
-pub(crate) struct PlannerInput<'a> {
-    pub(crate) cluster: &'a Cluster,
+pub struct PlannerInput<'a> {
+    /// The replicated state.
+    pub cluster: &'a Cluster,
     pub(crate) observed: &'a Observed,
     pub(crate) now: Now,
 }

@@ -208,10 +208,7 @@ pub(crate) async fn drain(api: Api, Named(name): Named, request: OperationReques
     api.refresh_child_datasets([node]).await;
     let work = Work::Drain { node };
     if body.dry_run {
-        let preview = |input: &view::ViewInput<'_>| {
-            preview::drain(input.cluster, input.observed, input.now, node)
-        };
-        return dry_run(&api, work, preview).await;
+        return dry_run(&api, &work, |input| preview::drain(input, node)).await;
     }
     start_operation(&api, &request, work, None).await
 }

@@ -84,9 +84,7 @@ pub(crate) async fn fork(api: Api, Named(id): Named, request: OperationRequest) 
     let text = fork_definition(&api, &orphan, body)?;
     if dry_run {
         api.ensure_linearizable().await?;
-        return api.respond(|input| {
-            Ok(preview::fork(input.cluster, input.observed, input.now, &orphan, &text))
-        });
+        return api.respond(|input| Ok(preview::fork(input.planner_input(), &orphan, &text)));
     }
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let work = Work::Fork { grain: GrainId(new_id()), of, epoch, node };
@@ -139,10 +137,7 @@ pub(crate) async fn promote(api: Api, Named(id): Named, request: OperationReques
     })?;
     let work = Work::Promote { grain, epoch, node };
     if dry_run {
-        let preview = |input: &view::ViewInput<'_>| {
-            preview::promote(input.cluster, input.observed, input.now, &head_of, &orphan)
-        };
-        return actions::dry_run(&api, work, preview).await;
+        return actions::dry_run(&api, &work, |it| preview::promote(it, &head_of, &orphan)).await;
     }
     start_operation(&api, &request, work, None).await
 }
@@ -200,10 +195,7 @@ pub(crate) async fn discard(api: Api, Named(id): Named, request: OperationReques
     let by = by.filter(|by| !by.is_empty()).unwrap_or_else(|| client_name(&request));
     let work = Work::Discard { of, epoch, node, by: Some(by) };
     if dry_run {
-        let preview = |input: &view::ViewInput<'_>| {
-            preview::discard(input.cluster, input.observed, input.now, &orphan)
-        };
-        return actions::dry_run(&api, work, preview).await;
+        return actions::dry_run(&api, &work, |it| preview::discard(it, &orphan)).await;
     }
     start_operation(&api, &request, work, None).await
 }

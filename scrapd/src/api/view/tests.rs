@@ -168,14 +168,7 @@ fn unmeasured_pending_bytes_are_unknown() {
     let step = input.with_view_input(|sight| {
         let web = &sight.cluster.grains[&WEB];
         let to = Some(NodeId(2));
-        let plan = scrap_decide::explain::preview::migrate(
-            sight.cluster,
-            sight.observed,
-            sight.now,
-            web,
-            to,
-            None,
-        );
+        let plan = scrap_decide::explain::preview::migrate(sight.planner_input(), web, to, None);
         plan.steps[0].clone()
     });
     expect!["copy the missing data of grain web to node n2 without stopping it (0 B and the writes of the last 15 s)"]

@@ -7,7 +7,6 @@ use super::arm::sorted_names;
 use super::input::{ViewInput, is_stuck};
 use super::text::{about_cluster, about_node, count, names, subjects, with_end};
 use crate::leader::battery::{is_saved, stop_time};
-use crate::leader::plan::PlannerInput;
 use crate::state::cluster::{Grain, Node};
 use crate::state::rules::is_outage;
 
@@ -51,7 +50,7 @@ pub fn shutdown_waits_for(input: &ViewInput<'_>, node: &Node) -> Vec<Name> {
     if !node.battery.is_some_and(|battery| battery.low) || !node.liveness.is_online() {
         return Vec::new();
     }
-    let view = PlannerInput { cluster: input.cluster, observed: input.observed, now: input.now };
+    let view = input.planner_input();
     let drain = node.drain.or(node.battery_drain).and_then(|id| input.cluster.operations.get(&id));
     let is_draining = drain.is_none_or(|drain| !drain.state.is_final());
     let is_leaving = |grain: &Grain| {

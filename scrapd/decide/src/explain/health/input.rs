@@ -244,7 +244,9 @@ impl<'a> ViewInput<'a> {
         nodes.filter_map(|node| self.lag(grain, node)).min()
     }
 
-    fn planner_input(&self) -> PlannerInput<'a> {
+    /// Returns the part that the planners and their previews read.
+    #[must_use]
+    pub fn planner_input(&self) -> PlannerInput<'a> {
         PlannerInput { cluster: self.cluster, observed: self.observed, now: self.now }
     }
 

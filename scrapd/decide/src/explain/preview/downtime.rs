@@ -166,7 +166,7 @@ mod tests {
         let mut world = TestCluster::web(&[2]);
         let plan = |world: &TestCluster| {
             let grain = world.grain_state(WEB);
-            let plan = migrate(&world.cluster, &world.observed, world.now, grain, Some(TO), None);
+            let plan = migrate(world.planner_input(), grain, Some(TO), None);
             (plan.steps[1].clone(), plan.steps[3].clone(), plan.expected_downtime_ms)
         };
         let expected = |stop: &str, start: &str, downtime_ms| {

@@ -4,28 +4,26 @@ use scrap_schema::api::DryRun;
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::id::{GrainId, NodeId, OperationId};
 use scrap_schema::operation::Work;
-use scrap_schema::time::{Now, Timestamp};
+use scrap_schema::time::Timestamp;
 
 use super::{forecast_downtime, state_after};
 use crate::apply::proposal_policy::require_platform;
-use crate::facts::observed::Observed;
 use crate::leader::plan::{BlockedReason, PlannerInput};
-use crate::state::cluster::{Cluster, Grain, Orphan, OrphanKey};
+use crate::state::cluster::{Grain, Orphan, OrphanKey};
 use crate::state::refusal::Refusal;
 use crate::state::rules::orphan_gone_with;
 
 /// Previews a request for an orphan. The result is empty, or contains the reason for which the state does not permit
 /// it.
 fn preview_request(
-    cluster: &Cluster,
-    now: Now,
+    view: PlannerInput<'_>,
     work: Work,
     definition: Option<GrainDefinition>,
 ) -> DryRun {
     let operation = OperationId(u128::MAX);
     let command = Command::StartOperation { operation, work, definition };
-    let checked = require_platform(cluster, &command);
-    match checked.and_then(|()| state_after(cluster, now, command)) {
+    let checked = require_platform(view.cluster, &command);
+    match checked.and_then(|()| state_after(view.cluster, view.now, command)) {
         Ok(_) => DryRun::default(),
         Err(Refusal::Impossible { why, hint }) => {
             DryRun { hint: Some(hint), ..DryRun::refused(why) }
@@ -42,16 +40,10 @@ fn offline_node_step(view: PlannerInput<'_>, node: NodeId) -> Option<String> {
 
 /// Previews the promotion of an orphan.
 #[must_use]
-pub fn promote(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
-    grain: &Grain,
-    orphan: &Orphan,
-) -> DryRun {
-    let view = PlannerInput { cluster, observed, now };
+pub fn promote(view: PlannerInput<'_>, grain: &Grain, orphan: &Orphan) -> DryRun {
+    let PlannerInput { cluster, observed, .. } = view;
     let OrphanKey { grain: of, epoch, node } = orphan.key;
-    let mut preview = preview_request(cluster, now, Work::Promote { grain: of, epoch, node }, None);
+    let mut preview = preview_request(view, Work::Promote { grain: of, epoch, node }, None);
     let (name, node) = (&grain.name, cluster.node_name(orphan.key.node));
     let owner = cluster.owner_name(grain);
     let mut steps: Vec<String> = offline_node_step(view, orphan.key.node).into_iter().collect();
@@ -130,11 +122,10 @@ fn newest_write(view: PlannerInput<'_>, grain: &Grain) -> Option<Timestamp> {
 
 /// Previews the removal of an orphan.
 #[must_use]
-pub fn discard(cluster: &Cluster, observed: &Observed, now: Now, orphan: &Orphan) -> DryRun {
-    let view = PlannerInput { cluster, observed, now };
+pub fn discard(view: PlannerInput<'_>, orphan: &Orphan) -> DryRun {
+    let PlannerInput { cluster, observed, .. } = view;
     let OrphanKey { grain: of, epoch, node } = orphan.key;
-    let mut preview =
-        preview_request(cluster, now, Work::Discard { of, epoch, node, by: None }, None);
+    let mut preview = preview_request(view, Work::Discard { of, epoch, node, by: None }, None);
     let (name, at) = (cluster.grain_name(of), cluster.node_name(node));
     let used = orphan.used.rounded();
     if let Some((node, why)) = orphan_gone_with(cluster, orphan) {
@@ -167,18 +158,11 @@ pub fn discard(cluster: &Cluster, observed: &Observed, now: Now, orphan: &Orphan
 
 /// Previews a new grain with the data of an orphan.
 #[must_use]
-pub fn fork(
-    cluster: &Cluster,
-    observed: &Observed,
-    now: Now,
-    orphan: &Orphan,
-    definition: &GrainDefinition,
-) -> DryRun {
-    let view = PlannerInput { cluster, observed, now };
+pub fn fork(view: PlannerInput<'_>, orphan: &Orphan, definition: &GrainDefinition) -> DryRun {
     let OrphanKey { grain: of, epoch, node } = orphan.key;
     let work = Work::Fork { grain: GrainId(u128::MAX), of, epoch, node };
-    let mut preview = preview_request(cluster, now, work, Some(definition.clone()));
-    let (name, at) = (&definition.name, cluster.node_name(node));
+    let mut preview = preview_request(view, work, Some(definition.clone()));
+    let (name, at) = (&definition.name, view.cluster.node_name(node));
     preview.steps.extend(offline_node_step(view, node));
     preview.steps.push(format!(
         "create grain {name} on node {at} with the state of {}",

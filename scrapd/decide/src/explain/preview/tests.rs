@@ -15,7 +15,7 @@ fn migration_names_what_is_not_copied() {
         (Some(&device[..]), ", without the special file `dev/null`"),
         (None, ""),
     ] {
-        let preview = migrate(&world.cluster, &world.observed, world.now, web, to, left_out);
+        let preview = migrate(world.planner_input(), web, to, left_out);
         assert_eq!(preview.steps[2], format!("copy the final snapshot to node n2{expected}"));
     }
 }
@@ -26,7 +26,7 @@ fn expected_downtime_is_at_least_that_of_the_last_migration() {
     let to = Some(NodeId(2));
     let expected = |world: &TestCluster| {
         let grain = world.grain_state(WEB);
-        migrate(&world.cluster, &world.observed, world.now, grain, to, None).expected_downtime_ms
+        migrate(world.planner_input(), grain, to, None).expected_downtime_ms
     };
     assert_eq!(expected(&world), Some(SWITCH_MS));
     let operation = world.begin(Work::Migrate { grain: WEB, to });

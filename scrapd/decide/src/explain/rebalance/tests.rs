@@ -187,13 +187,13 @@ fn second_run_suggests_nothing() {
         let mut moved_before = BTreeSet::new();
         for step in plan(&world).moves {
             repeated += usize::from(!moved_before.insert(step.grain.clone()));
-            let TestCluster { cluster, observed, now, .. } = &world;
+            let cluster = &world.cluster;
             let (moved, to) = (
                 cluster.grain_named(&step.grain).unwrap(),
                 cluster.node_named(&step.to).unwrap().id,
             );
             assert_eq!(
-                crate::explain::preview::migrate(cluster, observed, *now, moved, Some(to), None)
+                crate::explain::preview::migrate(world.planner_input(), moved, Some(to), None)
                     .refused,
                 None
             );

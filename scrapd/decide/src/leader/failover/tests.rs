@@ -199,10 +199,8 @@ fn preview_of_confirm_off_lists_each_grain() {
     let by = ConfirmedBy::Person { by: "kim".to_owned() };
     let (node, boot, until) = (NodeId(1), BootId(1), world.now.wall);
     let command = Command::ConfirmNodeOff { node, boot, until, by };
-    let tried = |world: &TestCluster| {
-        let (cluster, observed) = (&world.cluster, &world.observed);
-        preview::confirmed_off(cluster, observed, world.now, node, command.clone())
-    };
+    let tried =
+        |world: &TestCluster| preview::confirmed_off(world.planner_input(), node, command.clone());
     assert!(matches!(tried(&world), Err(Refusal::NodeAlive { .. })));
     world.apply_ok(Command::SuspectNode { node, boot, last_contact: world.now.wall });
     let before = world.cluster.clone();
@@ -254,8 +252,7 @@ fn loss_of_a_node_is_a_limit_for_each_of_its_grains() {
     world.apply_ok(Command::SuspectNode { node, boot, last_contact: until });
     let by = ConfirmedBy::Person { by: "kim".to_owned() };
     let command = Command::ConfirmNodeOff { node, boot, until, by };
-    let plan =
-        preview::confirmed_off(&world.cluster, &world.observed, world.now, node, command).unwrap();
+    let plan = preview::confirmed_off(world.planner_input(), node, command).unwrap();
     for lost in ["at most 11 s of writes", "at most 15 s of writes"] {
         assert!(plan.steps.iter().any(|step| step.contains(lost)), "{lost}: {:?}", plan.steps);
     }

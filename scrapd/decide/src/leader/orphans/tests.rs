@@ -374,7 +374,7 @@ fn discard_removes_only_the_entry_if_the_data_are_gone() {
         let report = world.observed.nodes.get_mut(&KEY.node).unwrap();
         (report.wall, report.orphans) = (orphan.kept + Span::from_ms(reported_after_ms), orphans);
         assert_eq!(world.observed.has_lost_orphan(&orphan), is_lost);
-        let plan = preview::discard(&world.cluster, &world.observed, world.now, &orphan);
+        let plan = preview::discard(world.planner_input(), &orphan);
         assert_eq!(plan.steps == [message], is_lost, "{:?}", plan.steps);
     }
 }
@@ -389,8 +389,8 @@ fn dry_run_lists_changes_and_ages() {
         (last_contact.wall, last_contact.received) = (world.now.wall, world.now.wall);
     }
     let orphan = world.cluster.orphans[&KEY].clone();
-    let (cluster, observed, now) = (&world.cluster, &world.observed, world.now);
-    let plan = preview::promote(cluster, observed, now, world.grain_state(WEB), &orphan);
+    let view = world.planner_input();
+    let plan = preview::promote(view, world.grain_state(WEB), &orphan);
     assert_eq!(
         plan.steps,
         [
@@ -405,15 +405,9 @@ fn dry_run_lists_changes_and_ages() {
     assert_eq!(plan.refused, None);
     let mut offline = world.clone();
     offline.fence(2);
-    let plan = preview::promote(
-        &offline.cluster,
-        &offline.observed,
-        now,
-        offline.grain_state(WEB),
-        &orphan,
-    );
+    let plan = preview::promote(offline.planner_input(), offline.grain_state(WEB), &orphan);
     assert!(plan.steps[0].starts_with("keep its present data on node n2"), "{:?}", plan.steps);
-    let plan = preview::discard(cluster, observed, now, &orphan);
+    let plan = preview::discard(view, &orphan);
     assert_eq!(
         plan.steps,
         [
@@ -422,14 +416,12 @@ fn dry_run_lists_changes_and_ages() {
             "free about 8.8 KiB on node n1",
         ]
     );
-    let plan = preview::fork(cluster, observed, now, &orphan, &text("web"));
+    let plan = preview::fork(view, &orphan, &text("web"));
     assert_eq!(plan.refused.as_deref(), Some("there is a grain `web` already"));
     // The copy on n3 has received the same writes and keeps them, too.
     let key = OrphanKey { node: NodeId(3), ..KEY };
     world.cluster.orphans.insert(key, Orphan { key, base: None, ..orphan.clone() });
-    let lost = |orphan: &Orphan| {
-        preview::discard(&world.cluster, &world.observed, world.now, orphan).steps[1].clone()
-    };
+    let lost = |orphan: &Orphan| preview::discard(world.planner_input(), orphan).steps[1].clone();
     assert_eq!(
         lost(&orphan),
         "lose 2.0 KiB written since the last state in common with the grain, unless another orphan of the grain contains it"

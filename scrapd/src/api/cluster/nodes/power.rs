@@ -60,7 +60,7 @@ fn confirm_off_plan(
 ) -> ApiResult<DryRun> {
     let node = find_node(input.cluster, name)?.id;
     let command = confirm_off_command(input, name, confirmation)?;
-    let plan = preview::confirmed_off(input.cluster, input.observed, input.now, node, command);
+    let plan = preview::confirmed_off(input.planner_input(), node, command);
     Ok(match plan {
         Ok(plan) => plan,
         Err(refusal) => {

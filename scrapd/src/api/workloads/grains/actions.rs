@@ -2,6 +2,7 @@
 
 use scrap_decide::explain::health::{has_program_failed, unchanged_volumes, unrestored_children};
 use scrap_decide::explain::preview;
+use scrap_decide::leader::PlannerInput;
 use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::replication::snapshot_choice::user_name;
 use scrap_decide::state::cluster::{Cluster, Grain, Stage};
@@ -115,13 +116,11 @@ pub(crate) async fn migrate(api: Api, Named(name): Named, request: OperationRequ
     api.refresh_child_datasets(grain.owner).await;
     if body.dry_run {
         let left_out = api.left_out(&grain).await;
-        let dry = |input: &ViewInput<'_>| {
-            let (cluster, left_out) = (input.cluster, left_out.as_deref());
-            let preview =
-                preview::migrate(cluster, input.observed, input.now, &grain, to, left_out);
+        let dry = |input: PlannerInput<'_>| {
+            let preview = preview::migrate(input, &grain, to, left_out.as_deref());
             child_datasets::add_to_move(input.cluster, grain.id, to, leaves, preview)
         };
-        return dry_run(&api, work, dry).await;
+        return dry_run(&api, &work, dry).await;
     }
     // A repeated request receives the first response, wherever the data is now.
     if !leaves && !is_repeated(&api, &request)? {
@@ -143,7 +142,7 @@ fn check_migration_target(
     if !movable || grain.owner.is_none() {
         return Ok(());
     }
-    let preview = preview::migrate(input.cluster, input.observed, input.now, grain, to, None);
+    let preview = preview::migrate(input.planner_input(), grain, to, None);
     let Some(refused) = preview.refused else { return Ok(()) };
     let ranking =
         place(input.cluster, input.observed, PlacementRequest::of(grain, PlacementPurpose::Run));
@@ -167,16 +166,12 @@ pub(crate) async fn failover(api: Api, Named(name): Named, request: OperationReq
     }
     let work = Work::Failover { grain: grain.id, to, accept_loss, owner_is_off };
     if body.dry_run {
-        let request = work.clone();
-        let dry = |input: &ViewInput<'_>| {
-            preview::failover(input.cluster, input.observed, input.now, &grain, &request)
-        };
-        return dry_run(&api, work, dry).await;
+        return dry_run(&api, &work, |input| preview::failover(input, &grain, &work)).await;
     }
     // A repeated request receives the first response, whatever would be lost now.
     if !is_repeated(&api, &request)? {
         api.with_view_input(|input| {
-            preview::check_loss_limit(input.cluster, input.observed, input.now, grain.id, &work)
+            preview::check_loss_limit(input.planner_input(), grain.id, &work)
         })?;
     }
     start_operation(&api, &request, work, None).await
@@ -201,14 +196,15 @@ fn with_target(api: &Api, name: &str, to: Option<&Name>) -> ApiResult<(Grain, Op
 /// Returns the response to a dry run: the plan, and why the replicated state would refuse the work now.
 pub(crate) async fn dry_run(
     api: &Api,
-    work: Work,
-    preview: impl FnOnce(&ViewInput<'_>) -> DryRun,
+    work: &Work,
+    preview: impl FnOnce(PlannerInput<'_>) -> DryRun,
 ) -> ApiResult {
     api.ensure_linearizable().await?;
     api.respond(|input| {
+        let input = input.planner_input();
         let mut dry = preview(input);
         // The plan contains the hint that the work itself would get.
-        if let Err(refusal) = preview::state_with_request(input.cluster, input.now, &work) {
+        if let Err(refusal) = preview::state_with_request(input, work) {
             let problem = ApiError::from(refusal).problem;
             dry.refused = Some(problem.detail);
             dry.waits = false;
@@ -249,8 +245,8 @@ pub(crate) async fn restore(api: Api, Named(name): Named, request: OperationRequ
     if body.dry_run {
         let snapshot = snapshots::find(&api, &grain, &body.snapshot).await?;
         require_known_version(&grain, &snapshot)?;
-        let preview = |input: &ViewInput<'_>| preview_restore(input, &grain, &snapshot);
-        return dry_run(&api, work(&snapshot), preview).await;
+        let preview = |input: PlannerInput<'_>| preview_restore(input.cluster, &grain, &snapshot);
+        return dry_run(&api, &work(&snapshot), preview).await;
     }
     let snapshot = snapshots::reserve(&api, &grain, &body.snapshot).await?;
     require_known_version(&grain, &snapshot)?;
@@ -270,10 +266,10 @@ fn require_known_version(grain: &Grain, snapshot: &Snapshot) -> ApiResult<()> {
     )))
 }
 
-fn preview_restore(input: &ViewInput<'_>, grain: &Grain, snapshot: &Snapshot) -> DryRun {
+fn preview_restore(cluster: &Cluster, grain: &Grain, snapshot: &Snapshot) -> DryRun {
     let name = &grain.name;
-    let owner = grain.owner.map(|owner| input.cluster.node_name(owner)).unwrap_or_default();
-    let mut steps = Vec::from_iter(interrupted_users(input.cluster, grain));
+    let owner = grain.owner.map(|owner| cluster.node_name(owner)).unwrap_or_default();
+    let mut steps = Vec::from_iter(interrupted_users(cluster, grain));
     if grain.started.is_some() {
         steps.push(format!("stop grain {name} on node {owner}"));
     }

@@ -33,8 +33,7 @@ fn messages_name_a_label_that_only_the_owner_has() {
             let web = &input.cluster.grains[&WEB];
             let reason = BlockedReason::FailoverDelay { owner: "n1".to_owned(), left: Span::ZERO };
             let delay = Blocked { subject: Subject::Grain(WEB), reason }.hint(input.cluster);
-            let migration =
-                preview::migrate(input.cluster, input.observed, input.now, web, None, None);
+            let migration = preview::migrate(input.planner_input(), web, None, None);
             let protected = conditions(input, web, grain_state(input, web)).pop();
             [delay, migration.hint, protected.map(|it| it.message)].map(Option::unwrap_or_default)
         });
@@ -45,9 +44,8 @@ fn messages_name_a_label_that_only_the_owner_has() {
 #[test]
 fn preview_of_a_drain_waits_for_a_grain_that_no_other_node_can_run() {
     for (nodes, waits) in [(&[1][..], true), (&[1, 2], false)] {
-        let drain = with_label_on(nodes).with_view_input(|input| {
-            preview::drain(input.cluster, input.observed, input.now, NodeId(1))
-        });
+        let drain = with_label_on(nodes)
+            .with_view_input(|input| preview::drain(input.planner_input(), NodeId(1)));
         assert_eq!((drain.waits, drain.refused.is_some()), (waits, waits), "{drain:?}");
     }
 }

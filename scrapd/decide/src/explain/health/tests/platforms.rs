@@ -175,14 +175,7 @@ fn migration_to_the_other_kernel_is_refused_with_the_remaining_choice() {
     for (kinds, expected) in [("fl", "omit `--to`"), ("ff", "no other node can run it")] {
         let state = mixed(kinds, &[2]).state;
         let (web, to) = (state.grain_state(WEB), Some(NodeId(2)));
-        let preview = crate::explain::preview::migrate(
-            &state.cluster,
-            &state.observed,
-            state.now,
-            web,
-            to,
-            None,
-        );
+        let preview = crate::explain::preview::migrate(state.planner_input(), web, to, None);
         let (refused, hint) = (preview.refused.unwrap(), preview.hint.unwrap());
         assert!(refused.starts_with("grain web cannot move there: n2 is freebsd"), "{refused}");
         assert!(hint.starts_with(expected), "{kinds}: {hint}");

@@ -164,7 +164,7 @@ fn failover(to: Option<NodeId>, accept_loss: Option<Span>) -> Work {
 fn failover_over_its_limit_is_refused_with_a_command_that_still_works_minutes_later() {
     let mut world = behind();
     let asked = |world: &TestCluster, work: &Work| {
-        preview::check_loss_limit(&world.cluster, &world.observed, world.now, WEB, work)
+        preview::check_loss_limit(world.planner_input(), WEB, work)
     };
     let (to, work) = (Some(NodeId(2)), failover(Some(NodeId(2)), None));
     let Err(Refusal::LossTooLarge { again, loss, .. }) = asked(&world, &work) else {
@@ -176,13 +176,7 @@ fn failover_over_its_limit_is_refused_with_a_command_that_still_works_minutes_la
         Span::from_ms(enough)
     );
     assert_eq!(again, words);
-    let preview = preview::failover(
-        &world.cluster,
-        &world.observed,
-        world.now,
-        world.grain_state(WEB),
-        &work,
-    );
+    let preview = preview::failover(world.planner_input(), world.grain_state(WEB), &work);
     assert_eq!(preview.hint, Some(words), "the dry run suggests another command");
     world.wait(240_000);
     assert_eq!(asked(&world, &failover(to, Some(Span::from_ms(enough)))), Ok(()));
