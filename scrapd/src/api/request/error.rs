@@ -10,6 +10,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::state::refusal::{IS_DRAINED, IS_OUTDATED, ORPHANS, Refusal};
 use scrap_host::runtime::{RuntimeCause, RuntimeError};
+use scrap_schema::api::DryRun;
 use scrap_schema::id::InvalidId;
 use scrap_schema::manifest::ManifestErrors;
 use scrap_schema::problem::{Code, FieldError, Problem};
@@ -117,6 +118,11 @@ impl ApiError {
     pub(crate) fn at(self, pointer: impl Into<String>) -> Self {
         let fault = FieldError::new(pointer, self.problem.detail.clone());
         self.errors(vec![fault])
+    }
+
+    /// Returns the plan of a dry run whose request would be rejected with this failure.
+    pub(crate) fn refuse(self, plan: DryRun) -> DryRun {
+        DryRun { refused: Some(self.problem.detail), waits: false, hint: self.problem.hint, ..plan }
     }
 
     /// Adds the refusals that would follow if the user removed only the cause of this one. Each hint is added once.

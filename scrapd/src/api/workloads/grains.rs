@@ -279,9 +279,8 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
     let grain = api.read(find)?;
     if dry {
         return api.respond(|input| {
-            let mut plan = removal_plan(input, &grain, purge, discards);
-            child_datasets::add_to_removal(input.cluster, &grain, (leaves, purge), &mut plan);
-            Ok(plan)
+            let plan = removal_plan(input, &grain, purge, discards);
+            Ok(child_datasets::add_to_removal(input.cluster, &grain, (leaves, purge), plan))
         });
     }
     if !leaves {

@@ -61,13 +61,7 @@ fn confirm_off_plan(
     let node = find_node(input.cluster, name)?.id;
     let command = confirm_off_command(input, name, confirmation)?;
     let plan = preview::confirmed_off(input.planner_input(), node, command);
-    Ok(match plan {
-        Ok(plan) => plan,
-        Err(refusal) => {
-            let problem = ApiError::from(refusal).problem;
-            DryRun { refused: Some(problem.detail), hint: problem.hint, ..DryRun::default() }
-        }
-    })
+    Ok(plan.unwrap_or_else(|refusal| ApiError::from(refusal).refuse(DryRun::default())))
 }
 
 /// Asks the fence device of a node whether the node has power.

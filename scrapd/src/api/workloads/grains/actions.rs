@@ -202,15 +202,12 @@ pub(crate) async fn dry_run(
     api.ensure_linearizable().await?;
     api.respond(|input| {
         let input = input.planner_input();
-        let mut dry = preview(input);
+        let plan = preview(input);
         // The plan contains the hint that the work itself would get.
-        if let Err(refusal) = preview::state_with_request(input, work) {
-            let problem = ApiError::from(refusal).problem;
-            dry.refused = Some(problem.detail);
-            dry.waits = false;
-            dry.hint = problem.hint;
-        }
-        Ok(dry)
+        Ok(match preview::state_with_request(input, work) {
+            Ok(_) => plan,
+            Err(refusal) => ApiError::from(refusal).refuse(plan),
+        })
     })
 }
 

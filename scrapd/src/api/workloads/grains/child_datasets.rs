@@ -92,8 +92,7 @@ pub(crate) fn add_to_move(
     } else if preview.refused.is_none()
         && let Err(failure) = check_move(cluster, grain, to)
     {
-        preview.refused = Some(failure.problem.detail);
-        preview.hint = failure.problem.hint;
+        return failure.refuse(preview);
     }
     preview
 }
@@ -125,8 +124,8 @@ pub(crate) fn add_to_removal(
     cluster: &Cluster,
     grain: &Grain,
     (accepted, purge): (bool, bool),
-    plan: &mut DryRun,
-) {
+    mut plan: DryRun,
+) -> DryRun {
     for data in data_after_removal(cluster, grain) {
         plan.steps.push(format!("leave {data}: SCRAP does not delete it"));
     }
@@ -134,7 +133,7 @@ pub(crate) fn add_to_removal(
         && plan.refused.is_none()
         && let Err(failure) = check_removal(cluster, grain, purge)
     {
-        plan.refused = Some(failure.problem.detail);
-        plan.hint = failure.problem.hint;
+        return failure.refuse(plan);
     }
+    plan
 }
