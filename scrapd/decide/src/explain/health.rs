@@ -50,7 +50,7 @@ pub use input::{RaftStatus, ViewInput, by_subject};
 pub use limits::limits_error;
 pub use node::node_state;
 pub use outlook::{Outlooks, outlook};
-pub use quorum::{QuorumStatus, notices, quorum_status};
+pub use quorum::{next_loss, notices};
 pub use routes::route_views;
 pub use shared::{device_views, node_device_views, unchanged_volumes, unrestored_children};
 pub use sync::{sync_refusal, sync_view};

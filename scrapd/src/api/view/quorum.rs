@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use scrap_decide::explain::forecast::{Failure, Forecast};
 use scrap_decide::explain::health::{self, ViewInput};
+use scrap_decide::explain::quorum_report::{Quorum, advice};
 use scrap_decide::state::cluster::Node;
 use scrap_schema::api::{MemberView, QuorumView, missing_upgrades};
 use scrap_schema::id::NodeId;
@@ -27,7 +28,7 @@ pub(crate) fn quorum(
     forecasts: &[Forecast],
 ) -> Option<QuorumView> {
     let identity = input.cluster.identity.as_ref()?;
-    let status = health::quorum_status(input);
+    let quorum = Quorum::of(input.cluster, &input.raft.voters);
     let nodes = input.cluster.nodes.values();
     let mut members: Vec<MemberView> =
         nodes.map(|node| member(input, part, node, forecasts)).collect();
@@ -38,12 +39,12 @@ pub(crate) fn quorum(
         cluster_id: identity.id.to_string(),
         generation: identity.generation,
         leader: input.raft.leader.and_then(|leader| input.node_name(leader)),
-        voters: to_u32(status.voters),
-        answering: status.answering.map(to_u32),
-        needed: to_u32(status.needed),
+        voters: to_u32(quorum.voters),
+        answering: input.raft.leader.map(|_| to_u32(quorum.answering)),
+        needed: to_u32(quorum.needed()),
         changing: part.changing,
-        next_loss: status.next_loss,
-        hint: status.hint,
+        next_loss: health::next_loss(input),
+        hint: input.raft.leader.and_then(|_| advice(input.cluster, &input.raft.voters)),
         members,
         upgrades: missing_upgrades(versions.collect()),
     })

@@ -7,45 +7,19 @@ use scrap_schema::spec::FailoverMode;
 use super::input::ViewInput;
 use super::text::{about_cluster, count};
 use super::{child_datasets, copies, maintenance, zones};
-use crate::explain::quorum_report::{Quorum, advice, voters_missing_for_failover};
+use crate::explain::quorum_report::{Quorum, voters_missing_for_failover};
 use crate::state::cluster::Grain;
 
-/// The state of the voters, as far as one node knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QuorumStatus {
-    /// Number of voters.
-    pub voters: usize,
-    /// Number of voters that answer; `None`: no leader is known.
-    pub answering: Option<usize>,
-    /// Number of voters that have to answer.
-    pub needed: usize,
-    /// Effect of losing one more voter.
-    pub next_loss: String,
-    /// How an operator could reduce the effects of a failure.
-    pub hint: Option<String>,
-}
-
-/// Returns the state of the voters.
+/// Describes the effect of losing one more voter, as far as this node can tell.
 #[must_use]
-pub fn quorum_status(input: &ViewInput<'_>) -> QuorumStatus {
-    let voters = &input.raft.voters;
-    let quorum = Quorum::of(input.cluster, voters);
-    let known = input.raft.leader.is_some();
-    let leased = |grain: &&Grain| grain.should_run() && input.cluster.is_under_lease(grain);
-    let next_loss = match known {
-        true => quorum.next_loss(input.cluster.grains.values().filter(leased).count()),
-        false => {
-            "this node has no contact with a leader: it accepts no changes, and the state of the voters is unknown"
-                .to_owned()
-        }
-    };
-    QuorumStatus {
-        voters: quorum.voters,
-        answering: known.then_some(quorum.answering),
-        needed: quorum.needed(),
-        next_loss,
-        hint: known.then(|| advice(input.cluster, voters)).flatten(),
+pub fn next_loss(input: &ViewInput<'_>) -> String {
+    if input.raft.leader.is_none() {
+        return "this node has no contact with a leader: it accepts no changes, and the state of the voters is unknown"
+            .to_owned();
     }
+    let leased = |grain: &&Grain| grain.should_run() && input.cluster.is_under_lease(grain);
+    let leased = input.cluster.grains.values().filter(leased).count();
+    Quorum::of(input.cluster, &input.raft.voters).next_loss(leased)
 }
 
 /// Describes properties of the cluster that its operator may have chosen, such as grains in maintenance. They do not
