@@ -39,7 +39,7 @@ mod tunnels;
 mod zones;
 
 pub use apply_notes::apply_notes;
-pub use arm::{arming, disarmed, disarming};
+pub use arm::{arming, disarmed, disarming, sorted_names};
 pub use backups::{backup_series, backup_summary, grain_backups, target_status};
 pub use battery::shutdown_waits_for;
 pub use cluster::{ClusterStatus, cluster_status};

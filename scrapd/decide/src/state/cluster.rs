@@ -212,7 +212,7 @@ impl Cluster {
     }
 
     /// Returns the grains and volumes outside the trash.
-    pub(crate) fn live_grains(&self) -> impl Iterator<Item = &Grain> {
+    pub fn live_grains(&self) -> impl Iterator<Item = &Grain> {
         self.grains.values().filter(|grain| grain.trashed_until.is_none())
     }
 
@@ -236,7 +236,8 @@ impl Cluster {
     }
 
     /// Returns whether a node is a member whose lease is renewed.
-    pub(crate) fn is_online(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn is_online(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|node| node.liveness.is_online())
     }
 

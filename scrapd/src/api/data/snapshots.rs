@@ -60,8 +60,7 @@ pub(crate) async fn snapshots(api: Api, Named(name): Named, head: Head) -> ApiRe
 
 /// Returns the snapshots of a copy.
 async fn of_copy(api: &Api, node: NodeId, grain: GrainId) -> NodeSnapshots {
-    let known = api.read(|cluster| cluster.nodes.get(&node).map(|node| node.liveness.is_online()));
-    if known != Some(true) {
+    if !api.read(|cluster| cluster.is_online(node)) {
         return (node, None);
     }
     let reports = tokio::time::timeout(COPY_LIMIT, reports_of(api, node, grain)).await;

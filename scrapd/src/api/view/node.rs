@@ -1,6 +1,8 @@
 //! The view of a node. Pure.
 
-use scrap_decide::explain::health::{ViewInput, node_device_views, node_state, shutdown_waits_for};
+use scrap_decide::explain::health::{
+    ViewInput, node_device_views, node_state, shutdown_waits_for, sorted_names,
+};
 use scrap_decide::placement::loads;
 use scrap_decide::state::cluster::{Grain, Node};
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView, VolumePoolView};
@@ -87,8 +89,5 @@ pub(super) fn raft(input: &ViewInput<'_>, node: NodeId) -> &'static str {
 
 /// Returns the sorted names of some grains outside the trash.
 fn names(input: &ViewInput<'_>, is_wanted: impl Fn(&Grain) -> bool) -> Vec<Name> {
-    let grains = input.cluster.grains.values().filter(|it| it.trashed_until.is_none());
-    let mut names: Vec<_> = grains.filter(|it| is_wanted(it)).map(|it| it.name.clone()).collect();
-    names.sort();
-    names
+    sorted_names(input, |it| it.trashed_until.is_none() && is_wanted(it))
 }

@@ -1,6 +1,6 @@
 //! The views of policies, networks, targets, templates and orphans. Pure.
 
-use scrap_decide::explain::health::{ViewInput, target_status};
+use scrap_decide::explain::health::{ViewInput, sorted_names, target_status};
 use scrap_decide::state::cluster::{
     AddressPair, Grain, NetworkState, Orphan, PolicyState, TargetState, TemplateState,
 };
@@ -54,9 +54,7 @@ pub(crate) fn network(input: &ViewInput<'_>, name: &Name, state: &NetworkState) 
 
 /// Returns the view of a template.
 pub(crate) fn template(input: &ViewInput<'_>, template: &TemplateState) -> TemplateView {
-    let users = input.cluster.grains.values().filter(|it| it.template == Some(template.id));
-    let mut grains: Vec<Name> = users.map(|grain| grain.name.clone()).collect();
-    grains.sort();
+    let grains = sorted_names(input, |it| it.template == Some(template.id));
     let nodes = template.holders.iter().filter_map(|node| input.node_name(*node));
     TemplateView {
         api_version: API_VERSION.to_owned(),

@@ -152,8 +152,7 @@ fn releasing_node(cluster: &Cluster, volume: &Grain) -> Result<NodeId, Refusal> 
             hint,
         );
     };
-    let is_online = cluster.nodes.get(&node).is_some_and(|it| it.liveness.is_online());
-    if volume.owner != Some(node) || !is_online {
+    if volume.owner != Some(node) || !cluster.is_online(node) {
         let why = format!(
             "node {} needs the present data of volume `{name}` to get its dataset back, and must be online",
             adopt.node

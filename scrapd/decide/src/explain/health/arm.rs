@@ -21,7 +21,8 @@ pub fn disarmed(input: &ViewInput<'_>) -> Vec<DisarmedView> {
 }
 
 /// Returns the names of some grains in order.
-pub(super) fn sorted_names(input: &ViewInput<'_>, wanted: impl Fn(&Grain) -> bool) -> Vec<Name> {
+#[must_use]
+pub fn sorted_names(input: &ViewInput<'_>, wanted: impl Fn(&Grain) -> bool) -> Vec<Name> {
     let grains = input.cluster.grains.values().filter(|grain| wanted(grain));
     let mut names: Vec<Name> = grains.map(|grain| grain.name.clone()).collect();
     names.sort();

@@ -36,11 +36,7 @@ pub(super) fn add(metrics: &mut Exposition, input: &ViewInput<'_>) {
     let voters = input.raft.voters.iter().filter(|voter| input.is_online(**voter)).count();
     metrics.gauge("scrap_raft_voters_up", "Number of online voters", [sample([], voters)]);
     // The copy of a restore test must not cause alerts.
-    let grains = input
-        .cluster
-        .grains
-        .values()
-        .filter(|it| it.trashed_until.is_none() && !it.backups.is_test);
+    let grains = input.cluster.live_grains().filter(|it| !it.backups.is_test);
     let grains: Vec<GrainView> = grains.map(|grain| view::grain(input, grain)).collect();
     let (volumes, programs): (Vec<_>, Vec<_>) = grains.iter().partition(|it| it.spec.is_volume());
     add_states(metrics, &programs);
@@ -108,8 +104,7 @@ fn add_copies(metrics: &mut Exposition, input: &ViewInput<'_>, grains: &[GrainVi
     let help = "Data that the copy lacks";
     metrics.gauge("scrap_replica_pending_bytes", help, copies(&pending));
     let limits = |value: fn(&Policy) -> Span| -> Vec<Sample> {
-        let grains = input.cluster.grains.values().filter(|grain| grain.trashed_until.is_none());
-        let limit = grains.map(|grain| {
+        let limit = input.cluster.live_grains().map(|grain| {
             let limit = value(&input.cluster.policy_of(grain));
             sample([("grain", grain.name.as_str())], seconds(limit.ms()))
         });

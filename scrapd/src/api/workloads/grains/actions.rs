@@ -5,7 +5,7 @@ use scrap_decide::explain::preview;
 use scrap_decide::leader::PlannerInput;
 use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::replication::snapshot_choice::user_name;
-use scrap_decide::state::cluster::{Cluster, Grain, Stage};
+use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::access::Role;
 use scrap_schema::api::{
     CloneBody, DryRun, FailoverBody, MigrateBody, OperationView, PlacementView, RestoreBody,
@@ -138,7 +138,7 @@ fn check_migration_target(
     to: Option<NodeId>,
 ) -> ApiResult<()> {
     // If the state of the grain forbids the migration, the replicated state rejects the operation.
-    let movable = grain.stage == Stage::Stable && grain.operation.is_none() && to != grain.owner;
+    let movable = grain.is_free() && to != grain.owner;
     if !movable || grain.owner.is_none() {
         return Ok(());
     }

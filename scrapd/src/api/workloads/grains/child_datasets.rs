@@ -43,9 +43,7 @@ impl Api {
             let refreshed = refresh_child_datasets(&daemon.local_node()).await;
             return refreshed.map_err(|error| chain(&error));
         }
-        let is_online = self
-            .read(|cluster| cluster.nodes.get(&node).is_some_and(|node| node.liveness.is_online()));
-        if !is_online {
+        if !self.read(|cluster| cluster.is_online(node)) {
             return Ok(());
         }
         daemon.peers.refresh_child_datasets(node).await.map_err(|error| chain(&error))
