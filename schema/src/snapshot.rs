@@ -66,17 +66,23 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Returns the text that selects it in a command: its name, or its guid if the user did not name it.
+    /// Returns the name that a user gave the snapshot.
     #[must_use]
-    pub fn name_or_guid(&self) -> String {
+    pub fn user_name(&self) -> Option<&Name> {
         match &self.name.purpose {
-            Purpose::User(name) => name.to_string(),
+            Purpose::User(name) => Some(name),
             Purpose::Replication
             | Purpose::Round
             | Purpose::Final(_)
             | Purpose::Orphan
-            | Purpose::Template => self.guid.to_string(),
+            | Purpose::Template => None,
         }
+    }
+
+    /// Returns the text that selects it in a command: its name, or its guid if the user did not name it.
+    #[must_use]
+    pub fn name_or_guid(&self) -> String {
+        self.user_name().map_or_else(|| self.guid.to_string(), Name::to_string)
     }
 
     /// Returns whether the snapshot exists only for synchronous replication.

@@ -30,7 +30,7 @@ pub fn exact<'a>(snapshots: &'a [Snapshot], text: &str) -> Option<&'a Snapshot> 
     let guid: Option<Guid> = text.parse().ok();
     let name: Option<Name> = text.parse().ok();
     let is = |snapshot: &&Snapshot| {
-        guid == Some(snapshot.guid) || name.is_some() && user_name(snapshot) == name.as_ref()
+        guid == Some(snapshot.guid) || name.is_some() && snapshot.user_name() == name.as_ref()
     };
     usable(snapshots).rev().find(is)
 }
@@ -75,19 +75,6 @@ fn usable(snapshots: &[Snapshot]) -> impl DoubleEndedIterator<Item = &Snapshot> 
 #[must_use]
 pub fn is_usable(snapshot: &Snapshot) -> bool {
     snapshot.name.purpose != Purpose::Template
-}
-
-/// Returns the name that a user gave the snapshot.
-#[must_use]
-pub fn user_name(snapshot: &Snapshot) -> Option<&Name> {
-    match &snapshot.name.purpose {
-        Purpose::User(name) => Some(name),
-        Purpose::Replication
-        | Purpose::Round
-        | Purpose::Final(_)
-        | Purpose::Orphan
-        | Purpose::Template => None,
-    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ pub(crate) mod removal;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_decide::replication::snapshot_choice::{self, NotChosen, choose, is_usable, user_name};
+use scrap_decide::replication::snapshot_choice::{self, NotChosen, choose, is_usable};
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::api::{SnapshotPurpose, SnapshotView, SnapshotsView};
 use scrap_schema::id::{GrainId, Name, NodeId};
@@ -135,7 +135,7 @@ fn view(cluster: &Cluster, present: Vec<SnapshotReport>, nodes: &[NodeSnapshots]
         let nodes = nodes.iter().filter(has);
         SnapshotView {
             guid: snapshot.guid,
-            name: user_name(&snapshot).cloned(),
+            name: snapshot.user_name().cloned(),
             storage_name: Some(snapshot.name.clone()),
             purpose: purpose(&snapshot),
             created: snapshot.created,

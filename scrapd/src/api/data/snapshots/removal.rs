@@ -2,7 +2,6 @@
 
 use axum::extract::Path;
 use axum::extract::rejection::PathRejection;
-use scrap_decide::replication::snapshot_choice::user_name;
 use scrap_decide::state::cluster::Grain;
 use scrap_schema::api::DryRun;
 use scrap_schema::command::Command;
@@ -51,8 +50,7 @@ pub(crate) async fn remove_snapshot(
 
 /// Describes the removal of a snapshot, with the name or the guid that selects it.
 pub(crate) fn removal_step(snapshot: &Snapshot) -> String {
-    let name = user_name(snapshot).map_or_else(|| snapshot.guid.to_string(), ToString::to_string);
-    format!("delete snapshot {name} of {}", snapshot.created)
+    format!("delete snapshot {} of {}", snapshot.name_or_guid(), snapshot.created)
 }
 
 /// Finds the snapshot that a client wants to delete.

@@ -4,7 +4,6 @@ use scrap_decide::explain::health::{has_program_failed, unchanged_volumes, unres
 use scrap_decide::explain::preview;
 use scrap_decide::leader::PlannerInput;
 use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place};
-use scrap_decide::replication::snapshot_choice::user_name;
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::access::Role;
 use scrap_schema::api::{
@@ -222,7 +221,7 @@ pub(crate) async fn snapshot(api: Api, Named(name): Named, request: OperationReq
     let work = Work::Snapshot { grain: grain.id, name: wanted.clone() };
     // A repeated request receives the first response, even if the snapshot exists by now.
     if !is_repeated(&api, &request)?
-        && grain.snapshots.iter().any(|known| user_name(known) == Some(&wanted))
+        && grain.snapshots.iter().any(|known| known.user_name() == Some(&wanted))
     {
         let detail = format!("grain `{name}` has a snapshot `{wanted}` already");
         return Err(ApiError::new(Code::Conflict, detail).hint("choose another name"));
