@@ -155,7 +155,7 @@ pub enum ClusterHealth {
     Critical,
 }
 
-display_as_serialized!(ClusterHealth, GrainState);
+display_as_serialized!(ClusterHealth, GrainState, NodeState);
 
 /// `GET /v1/cluster`: whether the cluster is healthy, and the reasons if it is not.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]

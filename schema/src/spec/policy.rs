@@ -102,6 +102,8 @@ pub enum FailoverMode {
     Manual,
 }
 
+crate::text::display_as_serialized!(FailoverMode);
+
 /// Which replication snapshots the owner keeps, in addition to those that copies need.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename = "Keep", deny_unknown_fields, rename_all = "kebab-case", default)]

@@ -124,8 +124,7 @@ fn grain_variables(grain: &GrainView) -> Value {
 
 /// Returns the groups of a grain: by node, state and labels.
 fn groups_of(grain: &GrainView) -> Vec<String> {
-    let state = json!(grain.status.state);
-    let mut groups = vec![GRAINS.to_owned(), group("state", state.as_str().unwrap_or_default())];
+    let mut groups = vec![GRAINS.to_owned(), group("state", &grain.status.state.to_string())];
     groups.extend(grain.status.node.as_ref().map(|node| group("node", node.as_str())));
     let by_label = grain.metadata.labels.iter().map(|(key, value)| group(key, value));
     groups.extend(by_label.filter(|group| !RESERVED.iter().any(|start| group.starts_with(start))));

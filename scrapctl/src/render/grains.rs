@@ -55,21 +55,6 @@ fn has_reason(status: &GrainStatus, reason: ConditionReason) -> bool {
     status.conditions.iter().any(|condition| condition.reason == reason)
 }
 
-/// Returns the name of a state in CSV, which is stable: the same as in JSON.
-fn stable_state(of: GrainState) -> &'static str {
-    match of {
-        GrainState::Lost => "lost",
-        GrainState::Pending
-        | GrainState::Starting
-        | GrainState::Running
-        | GrainState::Unhealthy
-        | GrainState::Stopping
-        | GrainState::Stopped
-        | GrainState::Moving
-        | GrainState::Trashed => state(of).0,
-    }
-}
-
 /// Returns the table of `ls`, with the address in the normal table if any grain has one.
 pub(crate) fn grid(grains: &[GrainView], theme: Theme) -> Grid {
     let addressed = grains.iter().any(|grain| !addresses(grain).is_empty());
@@ -136,8 +121,8 @@ pub(super) fn state_cell(grain: &GrainView) -> Cell {
     let maintenance = grain.status.maintenance.as_ref();
     let left = maintenance
         .map(|maintenance| format!(", maintenance {} left", short_span(maintenance.left_ms)));
-    let raw = stable_state(grain.status.state);
-    Cell::raw(format!("{word}{}", left.unwrap_or_default()), raw).tone(tone)
+    // The name of a state in CSV is stable: the same as in JSON.
+    Cell::raw(format!("{word}{}", left.unwrap_or_default()), grain.status.state).tone(tone)
 }
 
 /// Returns the addresses of a grain in both networks, separated by a space.

@@ -39,16 +39,6 @@ pub(crate) fn state(state: NodeState) -> (&'static str, Tone) {
     }
 }
 
-/// Returns the name of a state in CSV, which is stable: the same as in JSON.
-pub(crate) fn stable_state(of: NodeState) -> &'static str {
-    match of {
-        NodeState::ShutDown => "away",
-        NodeState::Suspect => "suspect",
-        NodeState::Fenced => "fenced",
-        NodeState::Online => state(of).0,
-    }
-}
-
 /// Returns what an operator has requested for a node, to follow its state.
 fn requested_state(node: &NodeView) -> &'static str {
     match (node.status.draining, node.spec.cordoned) {
@@ -84,8 +74,8 @@ fn row(node: &NodeView, theme: Theme) -> Vec<Cell> {
     let holds = status.role != NodeRole::Witness;
     vec![
         Cell::new(node.metadata.name.as_str()).tone(Tone::Strong),
-        Cell::raw(word, format!("{}{}", stable_state(status.state), requested_state(node)))
-            .tone(tone),
+        // The name of a state in CSV is stable: the same as in JSON.
+        Cell::raw(word, format!("{}{}", status.state, requested_state(node))).tone(tone),
         Cell::new(status.role.word()),
         Cell::new(&status.raft),
         status.usage.map_or_else(none, |used| {

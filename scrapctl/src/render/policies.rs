@@ -20,13 +20,6 @@ const COLUMNS: &[Column] = &[
     Column::new("KEEP", "keep"),
 ];
 
-fn mode(mode: FailoverMode) -> &'static str {
-    match mode {
-        FailoverMode::Auto => "auto",
-        FailoverMode::Manual => "manual",
-    }
-}
-
 /// Returns a cell with a configured time span.
 fn span_cell(span: Span) -> Cell {
     let text = if span == Span::ZERO { "0".to_owned() } else { short_span(span.ms()) };
@@ -48,7 +41,7 @@ pub(crate) fn grid(policies: &[PolicyView], theme: Theme) -> Grid {
             Cell::new(replicate.copies.to_string()),
             Cell::optional(replicate.spread.as_ref(), theme),
             span_cell(replicate.alert_after),
-            Cell::new(mode(failover.mode)),
+            Cell::new(failover.mode.to_string()),
             span_cell(failover.after),
             span_cell(failover.max_data_loss),
             Cell::new(format!(

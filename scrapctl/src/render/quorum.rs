@@ -3,7 +3,7 @@
 use scrap_schema::api::{MemberView, QuorumView, UpgradeView};
 
 use super::grid::{Cell, Column, Grid};
-use super::nodes::{stable_state, state};
+use super::nodes::state;
 use super::text::{Theme, Tone, clean, count, hint, join_names};
 
 const COLUMNS: &[Column] = &[
@@ -89,7 +89,7 @@ pub(crate) fn grid(view: &QuorumView, theme: Theme) -> Grid {
         let (word, tone) = state(member.state);
         vec![
             Cell::new(member.name.as_str()).tone(Tone::Strong),
-            Cell::raw(word, stable_state(member.state)).tone(tone),
+            Cell::raw(word, member.state).tone(tone),
             Cell::new(member.role.word()),
             Cell::new(&member.raft),
             Cell::optional(member.behind, theme),

@@ -206,7 +206,7 @@ fn quorum_report_shows_different_versions() {
 
 #[test]
 fn offline_node_is_fenced_in_csv() {
-    assert_eq!(crate::render::nodes::stable_state(NodeState::Fenced), "fenced");
+    assert_eq!(NodeState::Fenced.to_string(), "fenced");
 }
 
 #[test]
