@@ -57,7 +57,7 @@ pub(crate) async fn view(api: Api, Named(id): Named, request: Request) -> Routed
     QueryParams::of(request.uri(), &[])?;
     let who = authorization::count_audited_action(&api, &request)?;
     let orphan = locate(&api, &id, request).await?;
-    api.daemon.audit_buffer.record(&who, &format!("read orphan {id}"), None);
+    api.audit(&who, &format!("read orphan {id}"));
     let path = orphans::mount_view(&api.daemon.local_node(), of(&orphan)).await?;
     Ok(api.json(OrphanMount { id, node: api.node_name(), path: path.display().to_string() }))
 }

@@ -81,6 +81,11 @@ impl Api {
         self.daemon.consensus.read(f)
     }
 
+    /// Records an action of a client that changes no state in the audit log.
+    pub(crate) fn audit(&self, client: &str, action: &str) {
+        self.daemon.audit_buffer.record(client, action, None);
+    }
+
     /// Returns the name of this node. Do not call this inside of [`Self::read`].
     pub(crate) fn node_name(&self) -> Name {
         let name = |cluster: &Cluster| Some(cluster.nodes.get(&self.daemon.me)?.name.clone());

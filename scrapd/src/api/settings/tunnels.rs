@@ -36,10 +36,6 @@ pub(crate) async fn file(api: Api, Named(name): Named, request: ApiRequest) -> A
         let key = TunnelKey::of_vps(&root, endpoint).reveal();
         Ok((endpoint.clone(), vps_file(endpoint, &key, &peers.collect::<Vec<_>>())))
     })?;
-    api.daemon.audit_buffer.record(
-        &request.principal.who,
-        &format!("read the key of the VPS {endpoint}"),
-        None,
-    );
+    api.audit(&request.principal.who, &format!("read the key of the VPS {endpoint}"));
     Ok(no_store(Json(TunnelFile { text })))
 }

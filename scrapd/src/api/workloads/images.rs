@@ -45,11 +45,7 @@ pub(crate) async fn pull(api: Api, closing: StreamGuard, request: ApiRequest) ->
     request.query(&[])?;
     let body: PullBody = request.json()?;
     api.daemon.limits.count_change(&request.principal)?;
-    api.daemon.audit_buffer.record(
-        &request.principal.who,
-        &format!("pull image {}", body.image),
-        None,
-    );
+    api.audit(&request.principal.who, &format!("pull image {}", body.image));
     let (local, (events, received)) = (api.daemon.local_node(), mpsc::channel(64));
     tokio::spawn(async move {
         let sent = Mutex::new(BTreeMap::<Digest, Instant>::new());
@@ -89,7 +85,7 @@ pub(crate) async fn import(api: Api, request: Request) -> ApiResult {
     let architectures =
         query.text("architectures").unwrap_or_default().split(',').map(str::to_owned).collect();
     let who = authorization::count_audited_action(&api, &request)?;
-    api.daemon.audit_buffer.record(&who, "import an image", None);
+    api.audit(&who, "import an image");
     let pieces = request.into_body().into_data_stream().map_err(std::io::Error::other);
     let pieces = pieces.timeout(IDLE).map(|piece| piece?);
     let archive = SyncIoBridge::new(StreamReader::new(Box::pin(pieces)));
@@ -120,7 +116,7 @@ pub(crate) async fn save(
             .hint(format!("list them: scrapctl services {name}"))
     })?;
     let who = authorization::count_audited_action(&api, &request)?;
-    api.daemon.audit_buffer.record(&who, &format!("copy an image of grain {name}"), None);
+    api.audit(&who, &format!("copy an image of grain {name}"));
     let image = images::get(&local, &service, &facts::architecture()).await;
     let image = image.map_err(|error| ApiError::unavailable(error.what))?;
     let tag = service.image.parse().ok().map(|it: ImageReference| it.tagged());
@@ -140,7 +136,7 @@ pub(crate) async fn save(
     responses((status = 200, description = "The result of each node", body = [PrunedView])))]
 pub(crate) async fn prune(api: Api, request: ApiRequest) -> ApiResult {
     request.expect_no_input()?;
-    api.daemon.audit_buffer.record(&request.principal.who, "prune images", None);
+    api.audit(&request.principal.who, "prune images");
     let (local, index) = (&api.daemon.local_node(), api.read(|cluster| cluster.index));
     let nodes: Vec<_> =
         api.read(|cluster| cluster.nodes.values().map(|it| (it.id, it.name.clone())).collect());

@@ -91,11 +91,7 @@ async fn locate(
     })?;
     let request = route_to_node(api, node, request).await?;
     let who = authorization::count_audited_action(api, &request)?;
-    api.daemon.audit_buffer.record(
-        &who,
-        &format!("read files in backup {id} of grain {}", wanted.grain),
-        None,
-    );
+    api.audit(&who, &format!("read files in backup {id} of grain {}", wanted.grain));
     Ok(wanted)
 }
 

@@ -22,7 +22,7 @@ fn no_ca_key() -> ApiError {
 pub(crate) async fn get_key(api: Api, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let key = recovery_key(&api.daemon.certificates)?.ok_or_else(no_ca_key)?;
-    api.daemon.audit_buffer.record(&request.principal.who, "read the recovery key", None);
+    api.audit(&request.principal.who, "read the recovery key");
     Ok(api.json(RecoveryKeyBody { key: key.reveal() }))
 }
 

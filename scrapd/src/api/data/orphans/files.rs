@@ -56,7 +56,7 @@ impl Wanted {
         require_upgrade(&api, find(&api, &id)?.key.node)?;
         let who = authorization::count_audited_action(&api, &request)?;
         let orphan = locate(&api, &id, request).await?;
-        api.daemon.audit_buffer.record(&who, &format!("read files in orphan {id}"), None);
+        api.audit(&who, &format!("read files in orphan {id}"));
         Ok(Self { api, orphan, id, path, base: None })
     }
 

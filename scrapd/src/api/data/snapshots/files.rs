@@ -149,7 +149,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> RoutedResult<Wanted>
         chosen.map_err(|why| not_chosen(grain, &text, why))
     })?;
     let what = format!("read files in snapshot {guid} of grain {name}");
-    api.daemon.audit_buffer.record(&who, &what, None);
+    api.audit(&who, &what);
     Ok(Wanted { grain, name, guid, snapshot, path })
 }
 

@@ -50,7 +50,7 @@ pub(crate) async fn exec(
     }
     // Only the program is recorded, because arguments may be secrets.
     let program = command.first().map_or("nothing", String::as_str);
-    api.daemon.audit_buffer.record(&who, &format!("run {program} in grain {name}"), None);
+    api.audit(&who, &format!("run {program} in grain {name}"));
     let is_session = tty || user.is_some();
     let tty = tty.then(|| window.unwrap_or_default());
     let mut order = Exec { grain, command, env, tty, user };

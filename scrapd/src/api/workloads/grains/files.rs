@@ -66,7 +66,7 @@ async fn change(
     closing.check_access(&name)?;
     let work =
         if matches!(copy, FileCopy::Remove(_)) { "remove files of" } else { "copy files into" };
-    api.daemon.audit_buffer.record(&who, &format!("{work} grain {name}"), None);
+    api.audit(&who, &format!("{work} grain {name}"));
     // If the copy is cancelled, its program is killed before the reservation ends.
     let busy = || {
         ApiError::new(Code::Busy, format!("volume `{name}` moves or is restored"))
@@ -155,7 +155,7 @@ async fn read(
 ) -> RoutedResult {
     let (grain, name, request) = route_to_owner(api, name, request).await?;
     let who = authorization::count_audited_action(api, &request)?;
-    api.daemon.audit_buffer.record(&who, &format!("copy files out of grain {name}"), None);
+    api.audit(&who, &format!("copy files out of grain {name}"));
     if let Some(secret) = data_at_rest::secret(api, grain, &copy).await? {
         return Ok(download_response(Downloaded::File(Some(0o400)), secret.into()));
     }

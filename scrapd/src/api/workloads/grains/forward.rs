@@ -53,7 +53,7 @@ pub(crate) async fn forward(
     let (grain, name, request) = route_to_program(&api, &name, request).await?;
     // One program of a user can open many connections, so they do not count as changes.
     let who = authorization::client_name(&request);
-    api.daemon.audit_buffer.record(&who, &format!("connect to port {port} of grain {name}"), None);
+    api.audit(&who, &format!("connect to port {port} of grain {name}"));
     let program = connect(&api, grain, &name, port).await?;
     let input = request.into_body().into_data_stream();
     let (output, queue) = mpsc::channel(QUEUE);

@@ -83,7 +83,7 @@ async fn control(api: &Api, name: &str, request: Request, action: ServiceAction)
     }
     let who = authorization::count_audited_action(api, &request)?;
     let text = format!("{} service {service} in grain {name}", action.verb());
-    api.daemon.audit_buffer.record(&who, &text, None);
+    api.audit(&who, &text);
     let stop_timeout = app.and_then(|app| app.services.get(service)?.process.stop_timeout);
     let stop_timeout = stop_timeout.unwrap_or(Span::from_secs(0));
     let result = runtime.control_service(grain, service, action, stop_timeout).await;

@@ -44,7 +44,7 @@ pub(crate) async fn console(
     closing.check_access(&name)?;
     let ConsoleBody { window } =
         if line.is_empty() { ConsoleBody::default() } else { strict_json(&line)? };
-    api.daemon.audit_buffer.record(&who, &format!("console of grain {name}"), None);
+    api.audit(&who, &format!("console of grain {name}"));
     let started = api.daemon.host.runtime.console(grain, window).await;
     Ok(attach(&name, started, (rest, input), closing)?)
 }
