@@ -11,7 +11,7 @@ mod quorum;
 mod records;
 
 pub(crate) use cluster::cluster;
-pub(crate) use grain::{grain, grain_manifest, volume};
+pub(crate) use grain::{grain, grain_manifest};
 pub(crate) use node::node;
 pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};

@@ -8,7 +8,7 @@ use scrap_decide::placement::stores_only;
 use scrap_decide::state::cluster::{FailoverRecord, Grain, HealthRestart, Maintenance};
 use scrap_schema::api::{
     CopyView, FailoverView, GrainStatus, GrainUsage, GrainView, HealthRestartView, KeptImageView,
-    MaintenanceView, MetadataView, ResourcesView, UndoneView, UpdatesView, VolumeUser, VolumeView,
+    MaintenanceView, MetadataView, ResourcesView, UndoneView, UpdatesView, VolumeUser,
 };
 use scrap_schema::command::RestartTarget;
 use scrap_schema::id::NodeId;
@@ -36,11 +36,6 @@ pub(crate) fn grain(input: &ViewInput<'_>, grain: &Grain) -> GrainView {
         spec: grain.spec.clone(),
         status: status(input, grain),
     }
-}
-
-/// Returns the view of a volume.
-pub(crate) fn volume(input: &ViewInput<'_>, volume: &Grain) -> VolumeView {
-    grain(input, volume).into()
 }
 
 /// Returns the grains outside the trash that mount a volume.

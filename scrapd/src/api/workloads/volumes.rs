@@ -55,7 +55,7 @@ fn require_volume<'a>(found: ApiResult<&'a Grain>, text: &str) -> ApiResult<&'a 
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     api.respond(|input| {
         let volumes = grains::select(input.cluster, &principal, &head, true)?;
-        Ok(volumes.iter().map(|it| view::volume(input, it)).collect::<Vec<_>>())
+        Ok(volumes.iter().map(|it| VolumeView::from(view::grain(input, it))).collect::<Vec<_>>())
     })
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
 fn show(api: &Api, name: &str) -> ApiResult {
     api.respond_with_etag(|input| {
         let volume = find_volume(input.cluster, name)?;
-        Ok((volume.modified, view::volume(input, volume)))
+        Ok((volume.modified, VolumeView::from(view::grain(input, volume))))
     })
 }
 
