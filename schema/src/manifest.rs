@@ -17,6 +17,7 @@ use crate::for_each_kind;
 use crate::id::Name;
 use crate::kind::{Grains, Kind, Networks, Nodes, ObjectSpec, Policies, Targets, Volumes};
 use crate::problem::FieldError;
+use crate::spec::app::App;
 use crate::spec::{
     GrainSpec, Labels, NetworkSpec, NodeSpec, Policy, Stop, TargetSpec, VolumeSpec, bad_key,
     validate_labels,
@@ -131,6 +132,13 @@ impl Serialize for Manifest {
 }
 
 impl Manifest {
+    /// Returns the application, if the manifest describes one.
+    #[must_use]
+    pub fn app(&self) -> Option<&App> {
+        let ManifestKind::Grain(spec) = &self.kind else { return None };
+        spec.app()
+    }
+
     /// Returns the manifest as one YAML document that contains all defaults. [`parse`] reads it back as the same
     /// manifest.
     ///

@@ -26,12 +26,12 @@ pub(super) async fn store_secret(
     manifest: &Manifest,
     values: &PrivateValues,
 ) -> Result<()> {
-    let Some(name) = app_of(manifest).and_then(|app| app.secret.as_ref()) else { return Ok(()) };
+    let Some(name) = manifest.app().and_then(|app| app.secret.as_ref()) else { return Ok(()) };
     let secrets: Vec<Named> = ctx.client.get(&["secrets"]).await?;
     // A removed grain can have left the secret, with older files of its bound folders.
     let is_stored = secrets.into_iter().any(|it| String::from(it) == name.as_str());
     let is_used =
-        |grain: Manifest| app_of(&grain).is_some_and(|app| app.secret.as_ref() == Some(name));
+        |grain: Manifest| grain.app().is_some_and(|app| app.secret.as_ref() == Some(name));
     if !is_stored || !present_grain(ctx, &manifest.metadata.name).await?.is_some_and(is_used) {
         let call = ApiCall::put(&["secrets", name.as_str()]);
         let json = serde_json::to_vec(values).unwrap_or_default();
@@ -48,7 +48,7 @@ pub(super) async fn add_edits(
     values: &PrivateValues,
 ) {
     let is_it = |it: &&mut ApplyResult| it.kind == "Grain" && it.name == manifest.metadata.name;
-    let Some((item, app)) = applied.items.iter_mut().find(is_it).zip(app_of(manifest)) else {
+    let Some((item, app)) = applied.items.iter_mut().find(is_it).zip(manifest.app()) else {
         return;
     };
     let secret = item.changes.iter().find(|it| it.pointer == "/spec/app/secret");
@@ -65,11 +65,6 @@ pub(super) async fn add_edits(
         let file = edit.pointer.strip_prefix("/files/").unwrap_or_default().replace("~1", "/");
         !copied_once.iter().any(|folder| Path::new(&file.replace("~0", "~")).starts_with(folder))
     }));
-}
-
-pub(super) fn app_of(manifest: &Manifest) -> Option<&App> {
-    let ManifestKind::Grain(spec) = &manifest.kind else { return None };
-    spec.app()
 }
 
 /// Parses a manifest that this program has put together. `source` names the input of the user in errors.
@@ -161,7 +156,7 @@ pub(super) async fn pin_images(ctx: &Ctx, manifest: &mut Manifest, may_pull: boo
     let ManifestKind::Grain(spec) = &mut manifest.kind else { return Ok(()) };
     let Some(app) = spec.app_mut() else { return Ok(()) };
     let present = present_grain(ctx, &manifest.metadata.name).await?;
-    if let Some(present) = present.as_ref().and_then(app_of) {
+    if let Some(present) = present.as_ref().and_then(Manifest::app) {
         app.keep_digests(present);
     }
     let mut pulled: BTreeMap<String, ImageView> = BTreeMap::new();

@@ -190,7 +190,7 @@ pub(super) async fn read_for_cluster(
         Err(failure) => return local.read(None).and(Err(failure)),
         Ok(present) => present,
     };
-    let mut project = local.read(present.as_ref().and_then(app::app_of))?;
+    let mut project = local.read(present.as_ref().and_then(Manifest::app))?;
     if present.is_some() {
         source::note_edits(ctx, &mut project).await;
     }

@@ -8,7 +8,6 @@ use scrap_schema::api::{PrepareBody, PreparedSecret, PreparedView, ProjectSource
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::problem::FieldError;
-use scrap_schema::spec::app::App;
 use scrap_schema::strict::list;
 use scrap_schema::version::DaemonVersion;
 
@@ -44,7 +43,8 @@ fn keep_digests(api: &Api, manifests: &mut [Manifest]) {
     for Manifest { metadata, kind, .. } in manifests {
         if let ManifestKind::Grain(spec) = kind
             && let Some(app) = spec.app_mut()
-            && let Some(before) = present_grain(api, &metadata.name).as_ref().and_then(app_of)
+            && let Some(before) =
+                present_grain(api, &metadata.name).as_ref().and_then(Manifest::app)
         {
             app.keep_digests(before);
         }
@@ -53,11 +53,6 @@ fn keep_digests(api: &Api, manifests: &mut [Manifest]) {
 
 fn present_grain(api: &Api, name: &Name) -> Option<Manifest> {
     api.read(|cluster| cluster.grain_named(name).map(view::grain_manifest))
-}
-
-fn app_of(manifest: &Manifest) -> Option<&App> {
-    let ManifestKind::Grain(spec) = &manifest.kind else { return None };
-    spec.app()
 }
 
 fn from_compose(
@@ -75,7 +70,7 @@ fn from_compose(
     let read = |before| source::translate(&sent, before).map_err(|it| refusal(it, Some(MAIN_FILE)));
     let mut project = read(None)?;
     let present = present_grain(api, &project.name);
-    let before = present.as_ref().and_then(app_of);
+    let before = present.as_ref().and_then(Manifest::app);
     if before.is_some() {
         project = read(before)?;
     } else if present.is_some() {
@@ -94,7 +89,7 @@ pub(super) fn prepare_project(
     present: Option<&Manifest>,
     main: Option<&str>,
 ) -> ApiResult<PreparedView> {
-    let before = present.and_then(app_of);
+    let before = present.and_then(Manifest::app);
     project.without_copies("apply the project with `scrapctl`, which copies files of any size");
     if !project.missing.is_empty() {
         return Err(refusal(project.missing, main));
@@ -116,7 +111,7 @@ pub(super) fn prepare_project(
     manifests.iter().for_each(|manifest| project.note_sizes(present, manifest));
     let notices = project.notices.iter().map(describe).chain(notices).collect();
     // The stored secret can have the files of bound folders, which its name does not depend on.
-    let name = manifests.first().and_then(app_of).and_then(|app| app.secret.clone());
+    let name = manifests.first().and_then(Manifest::app).and_then(|app| app.secret.clone());
     let name = name.filter(|name| before.is_none_or(|it| it.secret.as_ref() != Some(name)));
     let value = serde_json::to_string(&project.private).unwrap_or_default();
     keep_digests(api, &mut manifests);
