@@ -123,6 +123,13 @@ pub mod terminal {
     pub const END: u8 = 3;
     /// Maximum length of a payload.
     pub const PAYLOAD_MAX: usize = 64 << 10;
+
+    /// Encodes a frame. The output of a program has the same form, with other kinds.
+    #[must_use]
+    pub fn encode_frame(kind: u8, payload: &[u8]) -> Vec<u8> {
+        let length = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_be_bytes();
+        [&[kind][..], &length, payload].concat()
+    }
 }
 
 /// Differences between an orphan and the last state that it has in common with its grain.

@@ -76,11 +76,6 @@ pub(crate) async fn run_interactive(
     status
 }
 
-fn encode_frame(kind: u8, payload: &[u8]) -> std::io::Result<Vec<u8>> {
-    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_be_bytes();
-    Ok([&[kind][..], &length, payload].concat())
-}
-
 /// Sends the input and the size of the window. Returns when the user detaches.
 async fn send_input(
     frames: mpsc::Sender<std::io::Result<Vec<u8>>>,
@@ -101,24 +96,24 @@ async fn send_input(
             read = stdin.read(&mut piece) => match read.map(|length| piece.get(..length)) {
                 Ok(Some([])) | Ok(None) | Err(_) => break,
                 Ok(Some(typed)) if leaves && typed.contains(&DETACH) => return,
-                Ok(Some(typed)) => encode_frame(terminal::INPUT, typed),
+                Ok(Some(typed)) => terminal::encode_frame(terminal::INPUT, typed),
             },
             _ = resize => {
                 let Window { rows, columns } = window();
                 let size = [rows.to_be_bytes(), columns.to_be_bytes()].concat();
-                encode_frame(terminal::RESIZE, &size)
+                terminal::encode_frame(terminal::RESIZE, &size)
             }
         };
-        if frames.send(next).await.is_err() {
+        if frames.send(Ok(next)).await.is_err() {
             break;
         }
     }
     // If stdin is a file, its end is the end of the input. If it is a terminal, it was closed, and the session ends.
     let last = match is_terminal {
-        true => encode_frame(terminal::END, &[]),
-        false => encode_frame(terminal::INPUT, &[END_OF_INPUT]),
+        true => terminal::encode_frame(terminal::END, &[]),
+        false => terminal::encode_frame(terminal::INPUT, &[END_OF_INPUT]),
     };
-    drop(frames.send(last).await);
+    drop(frames.send(Ok(last)).await);
     // Keep the queue open: closing it would end the request.
     std::future::pending::<()>().await;
     drop(frames);

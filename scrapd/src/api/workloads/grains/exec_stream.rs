@@ -12,6 +12,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::unfold;
 use futures_util::{FutureExt, StreamExt};
 use scrap_schema::api::ExecEnd;
+use scrap_schema::api::terminal::encode_frame;
 use scrap_schema::problem::Code;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
@@ -54,21 +55,12 @@ pub(crate) fn running(
 
 /// Returns the last frame of a response.
 pub(crate) fn end_frame(status: Option<i32>, error: Option<String>) -> Bytes {
-    frame_of(END, &serde_json::to_vec(&ExecEnd { status, error }).unwrap_or_default())
+    encode_frame(END, &serde_json::to_vec(&ExecEnd { status, error }).unwrap_or_default()).into()
 }
 
 /// Returns whether a frame is the last one.
 pub(crate) fn is_end_frame(frame: &[u8]) -> bool {
     frame.first() == Some(&END)
-}
-
-fn frame_of(kind: u8, payload: &[u8]) -> Bytes {
-    let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-    let mut frame = Vec::with_capacity(payload.len().saturating_add(5));
-    frame.push(kind);
-    frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(payload);
-    Bytes::from(frame)
 }
 
 /// Reads the first line of a body. Also returns the input that arrived together with it.
@@ -129,7 +121,7 @@ impl StreamedProgram {
 
     /// Adds a frame with output.
     pub(crate) fn push(&mut self, kind: u8, payload: Option<&[u8]>) {
-        self.frames.push_back(frame_of(kind, payload.unwrap_or_default()));
+        self.frames.push_back(encode_frame(kind, payload.unwrap_or_default()).into());
     }
 
     /// Waits until the program exits or the response has to end, and returns `false`. After the exit of a
