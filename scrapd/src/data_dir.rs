@@ -8,10 +8,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use scrap_host::os::sync;
 use scrap_host::os::tmpfs::ignore_not_found;
 use thiserror::Error;
 
@@ -139,7 +140,7 @@ impl DataDir {
 pub fn write_whole(folder: &Path, name: &str, text: &str) -> Result<(), DataDirError> {
     // Writers share the temporary file. Without this lock, one could rename it while another writes it.
     static WRITER: Mutex<()> = Mutex::new(());
-    let _alone = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = sync::lock(&WRITER);
     let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));
     let write = || -> io::Result<()> {
         // A temporary file from before a power failure may be readable for other users.

@@ -1,8 +1,8 @@
 //! Part of `agent`: connects the gates of grains with the replicated state, the network and the storage.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use scrap_decide::node::{
@@ -11,6 +11,7 @@ use scrap_decide::node::{
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::net::AnyNet;
 use scrap_host::os::run::find_program;
+use scrap_host::os::sync::lock;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Now;
@@ -184,5 +185,5 @@ async fn open_watch(local: &LocalNode, grain: GrainId) {
         });
         all.insert(dataset, opened);
     }
-    *watch.lock().unwrap_or_else(PoisonError::into_inner) = all;
+    *lock(&watch) = all;
 }

@@ -4,8 +4,9 @@
 //! An address only determines where a call goes. The certificate of the other side proves that it is the right node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use scrap_host::os::sync::lock;
 use scrap_schema::id::NodeId;
 
 /// An address that a node has stated.
@@ -23,10 +24,6 @@ pub(super) struct AddressBook {
     unreachable: Mutex<BTreeMap<NodeId, String>>,
     /// The addresses at which a locked node has refused the last call.
     locked: Mutex<BTreeSet<String>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl AddressBook {

@@ -16,6 +16,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use scrap_decide::apply::{Applied, apply};
 use scrap_decide::state::cluster::{Cluster, Key};
+use scrap_host::os::sync::lock;
 use scrap_schema::event::Event;
 use tokio::sync::{broadcast, watch};
 
@@ -86,7 +87,7 @@ impl Hashes {
 impl Published {
     /// Calls `f` with the counters for the metrics.
     pub(crate) fn with_statistics<R>(&self, f: impl FnOnce(&mut Statistics) -> R) -> R {
-        f(&mut self.statistics.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut lock(&self.statistics))
     }
 
     pub(crate) fn read<R>(&self, f: impl FnOnce(&Cluster) -> R) -> R {

@@ -13,7 +13,7 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use scrap_decide::state::routes::{self, local_clients};
@@ -21,6 +21,7 @@ use scrap_decide::state::tunnels::active_tunnel;
 use scrap_host::app::{self, Plan};
 use scrap_host::net::{GATEWAY4, LocalNetwork};
 use scrap_host::os::clock;
+use scrap_host::os::sync::lock;
 use scrap_host::runtime::secrets;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::storage::file_tree::FileTree;
@@ -93,7 +94,7 @@ fn names_awaiting_vps(local: &LocalNode) -> BTreeSet<HostName> {
 fn write_routes(local: &LocalNode, grain: GrainId, paused: &BTreeSet<HostName>) -> io::Result<()> {
     // Otherwise a start could replace the routes by older ones.
     static WRITER: Mutex<()> = Mutex::new(());
-    let _writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
+    let _writer = lock(&WRITER);
     let mut clients = local_addresses(local);
     // The checks of the node can have this source.
     clients.push(std::net::IpAddr::V4(GATEWAY4).into());

@@ -5,9 +5,10 @@ use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use scrap_host::image::store::Store;
+use scrap_host::os::sync::lock;
 use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use tokio::sync::OwnedMutexGuard;
@@ -84,12 +85,12 @@ impl AppFiles {
 
     /// Waits until no other task works in the folder of a grain.
     pub(crate) async fn lock(&self, grain: GrainId) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let grain_lock = {
+            let mut locks = lock(&self.locks);
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);
             locks.entry(grain).or_default().clone()
         };
-        lock.lock_owned().await
+        grain_lock.lock_owned().await
     }
 }
 

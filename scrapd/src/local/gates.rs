@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::time::Duration;
 
 use scrap_decide::node::GateFacts;
 use scrap_host::net::{PacketQueue, QueuedPacket, host_name};
 use scrap_host::os::clock;
+use scrap_host::os::sync::lock;
 use scrap_host::storage::zfs::{Flush, WriteWatch};
 use scrap_schema::id::GrainId;
 use scrap_schema::node::SyncReport;
@@ -80,10 +81,6 @@ pub(crate) struct GateInput {
     pub(crate) is_enforced: bool,
     /// Bytes of the streams for which answers wait.
     pub(crate) sent: u64,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Gates {

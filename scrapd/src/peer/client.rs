@@ -1,12 +1,13 @@
 //! The client for calls to other nodes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
 use futures_util::stream::BoxStream;
 use scrap_host::backup::RepositoryLock;
+use scrap_host::os::sync::lock;
 use scrap_schema::id::{BootId, GrainId, Name, NodeId, TemplateId};
 use scrap_schema::image::Digest;
 use scrap_schema::node::{Renewal, RenewalAnswer};
@@ -173,7 +174,7 @@ impl PeerClient {
     /// [`Self::forget_pool_features`]. They are unknown if the node does not answer, or if its version is too old.
     pub async fn pool_features(&self, node: NodeId) -> PoolFeatures {
         let boot = self.consensus.read(|cluster| cluster.nodes.get(&node)?.boot);
-        let cache = || self.features.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || lock(&self.features);
         if let Some((_, features)) = cache().get(&node).filter(|(of, _)| *of == boot) {
             return features.clone();
         }
@@ -188,7 +189,7 @@ impl PeerClient {
 
     /// Discards the stored features of a node's pool, which an operator can change at any time.
     pub fn forget_pool_features(&self, node: NodeId) {
-        self.features.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        lock(&self.features).remove(&node);
     }
 
     /// Requests that a node reports the datasets that administrators have created below those of grains.

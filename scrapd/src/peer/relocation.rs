@@ -4,11 +4,12 @@
 //! separate connections for the consensus and for leases, so a connection never has to move back.
 
 use std::os::fd::AsFd as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use scrap_host::os::sync::lock;
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -55,8 +56,7 @@ pub(crate) async fn move_connection(
     next: Next,
 ) -> Response {
     let relocation = request.extensions().get::<Relocation>();
-    let sender =
-        relocation.and_then(|it| it.0.lock().unwrap_or_else(PoisonError::into_inner).take());
+    let sender = relocation.and_then(|it| lock(&it.0).take());
     let (moved, has_moved) = oneshot::channel();
     if sender.is_some_and(|sender| sender.send((runtime, moved)).is_ok()) {
         // This fails only if that runtime has ended, and the connection with it.

@@ -2,13 +2,14 @@
 //! of incoming streams, which their senders query.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use scrap_decide::placement::zones::{RateScope, stream_rates};
 use scrap_decide::state::cluster::Cluster;
+use scrap_host::os::sync::lock;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::NodeId;
 use scrap_schema::version::DaemonVersion;
@@ -96,7 +97,7 @@ impl Traffic {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(super) fn with_peer<T>(&self, node: NodeId, work: impl FnOnce(&mut Peer) -> T) -> T {

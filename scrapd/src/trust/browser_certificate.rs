@@ -1,10 +1,11 @@
 //! The certificate of the operator for browsers. Other programs renew it, so its files are read again when they change.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use rustls::sign::CertifiedKey;
+use scrap_host::os::sync::lock;
 
 use super::error::TrustError;
 use super::tls::parse_certified_key;
@@ -38,7 +39,7 @@ impl BrowserCertificate {
         }
         let files = [&self.config.certificate, &self.config.key];
         let versions = files.map(|file| file.metadata().and_then(|it| it.modified()).ok());
-        let (read, valid) = &mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let (read, valid) = &mut *lock(&self.loaded);
         if read.replace(versions) != Some(versions) {
             match self.read() {
                 Ok(certified) => *valid = Some(Arc::new(certified)),

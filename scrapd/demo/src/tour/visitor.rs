@@ -1,12 +1,13 @@
 //! A client that constantly adds entries to the guestbook and records every response. It uses only the address of the
 //! guestbook, not the API of the cluster.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use reqwest::Client;
 use scrap_host::os::clock;
+use scrap_host::os::sync::lock;
 use scrap_schema::time::BootTime;
 use serde::Deserialize;
 use tokio::task::JoinHandle;
@@ -39,10 +40,6 @@ impl Drop for Visitor {
     fn drop(&mut self) {
         self.task.abort();
     }
-}
-
-fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
-    ledger.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Visitor {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use scrap_host_os::sync::lock;
 use scrap_schema::egress::EgressDrops;
 use scrap_schema::id::GrainId;
 use tokio::sync::Mutex;
@@ -319,7 +320,7 @@ impl HostNet {
         attachments: &BTreeMap<GrainId, Attachment>,
         cluster_addresses: &ClusterAddresses,
     ) -> Result<(NetworkPlan, Vec<NetError>), NetError> {
-        let held = HeldInterfaces::lock(&self.held).required();
+        let held = lock(&self.held).required();
         NetworkPlan::compute(&self.settings, &self.kernel, attachments, cluster_addresses, held)
     }
 
@@ -339,9 +340,9 @@ impl HostNet {
             return Ok(());
         }
         *loaded = None;
-        HeldInterfaces::lock(&self.held).loaded.retain(|name| plan.held.contains(name));
+        lock(&self.held).loaded.retain(|name| plan.held.contains(name));
         NFT.run(&["-f", "-"], &plan.table).await?;
-        HeldInterfaces::lock(&self.held).loaded.clone_from(&plan.held);
+        lock(&self.held).loaded.clone_from(&plan.held);
         drops.restart(|interface| plan.sources.contains_key(interface));
         *loaded = Some((plan.table.clone(), self.list_tables(drops).await?));
         Ok(())

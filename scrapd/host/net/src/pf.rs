@@ -16,8 +16,8 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::PoisonError;
 
+use scrap_host_os::sync::lock;
 use scrap_schema::id::GrainId;
 use tokio::sync::Mutex;
 
@@ -185,7 +185,7 @@ impl<S: System> PfNet<S> {
         attachment: &Attachment,
         cluster_addresses: &ClusterAddresses,
     ) -> Interface {
-        let interfaces = self.interfaces.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let interfaces = lock(&self.interfaces).clone();
         let lists = self.system.resolver_lists();
         Interface {
             guest: inner_name(&interface(attachment).host),
@@ -252,7 +252,7 @@ impl<S: System> PfNet<S> {
         let Self { system, settings, .. } = self;
         let machine = Machine::read(system).await?;
         let interfaces = &machine.interfaces;
-        interfaces.clone_into(&mut self.interfaces.lock().unwrap_or_else(PoisonError::into_inner));
+        interfaces.clone_into(&mut lock(&self.interfaces));
         let (routes, anchor) = tokio::join!(
             Routes::read(system, machine.has_v6()),
             Anchor::read(system, &settings.table)

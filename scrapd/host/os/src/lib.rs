@@ -21,6 +21,7 @@ pub mod priority;
 pub mod processes;
 pub mod run;
 pub mod shutdown;
+pub mod sync;
 pub mod sys;
 pub mod terminal;
 pub mod tmpfs;

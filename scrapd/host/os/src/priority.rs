@@ -6,12 +6,13 @@
 //! **Never:** give priority to the program of a grain.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use rustix::process::Pid;
 
 use crate::clock;
+use crate::sync::lock;
 use crate::sys::scheduler;
 pub use crate::sys::scheduler::set_scheduler;
 
@@ -120,7 +121,7 @@ impl PriorityThreads {
         let thread = scheduler::current_thread();
         let used = clock::thread_time(thread).unwrap_or_default();
         let worker = Worker { thread, used, idle_samples: RECOVERY_SAMPLES };
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(worker);
+        lock(&self.0).push(worker);
         Ok(priority)
     }
 }
@@ -135,7 +136,7 @@ fn monitor(threads: &Weak<Mutex<Vec<Worker>>>) {
         let Some(threads) = threads.upgrade() else { return };
         let passed = last.elapsed();
         last = Instant::now();
-        for worker in threads.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+        for worker in lock(&threads).iter_mut() {
             worker.update(passed);
         }
     }

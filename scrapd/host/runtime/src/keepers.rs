@@ -8,10 +8,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use scrap_host_os::processes::{self, ContainerScope, ScopeKind};
+use scrap_host_os::sync;
 use scrap_schema::id::GrainId;
 use thiserror::Error;
 
@@ -184,7 +185,7 @@ impl Keepers {
     }
 
     pub(crate) fn grain_lock(&self, grain: GrainId) -> GrainLock {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = sync::lock(&self.locks);
         Arc::clone(locks.entry(grain).or_default())
     }
 

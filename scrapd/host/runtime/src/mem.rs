@@ -10,12 +10,13 @@ use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use rustix::process::Signal;
 use scrap_host_os::ids::IdRange;
 use scrap_host_os::processes::Usage;
 use scrap_host_os::processes::{self, Process};
+use scrap_host_os::sync::lock;
 use scrap_host_os::{clock, run};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
@@ -36,12 +37,6 @@ use crate::{
 
 #[cfg(any(test, feature = "testing"))]
 mod test_access;
-
-/// Locks a mutex and ignores poisoning. The state is plain data and valid after every statement, so a panic in another
-/// thread cannot have damaged it.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 type BootClock = Arc<dyn Fn() -> BootTime + Send + Sync>;
 

@@ -29,12 +29,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use scrap_host_os::sync::lock;
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use crate::datasets::system::{blocking, lock};
+use crate::datasets::system::blocking;
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Result, Written, check,
 };

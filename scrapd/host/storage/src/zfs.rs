@@ -38,9 +38,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use scrap_host_os::sync::lock;
 use tokio::sync::watch;
 
-use crate::datasets::system::{blocking, lock, path_error, random, task_error};
+use crate::datasets::system::{blocking, path_error, random, task_error};
 use crate::datasets::{self, Cause, DatasetError, DatasetId};
 
 pub use fuzz_entry::{parse_output, parse_stream};

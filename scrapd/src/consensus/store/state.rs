@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use scrap_decide::state::cluster::{Cluster, Key};
+use scrap_host::os::sync::lock;
 use sqlx::sqlite::SqliteSynchronous;
 use sqlx::{Connection, SqliteConnection};
 use tokio::sync::{mpsc, oneshot};
@@ -114,7 +115,7 @@ impl StateDb {
     /// Returns an error if an earlier write failed.
     pub(crate) async fn enqueue(&self, rows: RowChanges, meta: StateMeta) -> io::Result<()> {
         let is_first = {
-            let mut pending = self.shared.pending.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut pending = lock(&self.shared.pending);
             let is_first = pending.is_none();
             let (all, position) = pending.get_or_insert_default();
             all.extend(rows);
@@ -277,7 +278,7 @@ async fn execute(
     shared: &Shared,
     op: StateOp,
 ) -> Result<(), sqlx::Error> {
-    let pending = shared.pending.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let pending = lock(&shared.pending).take();
     if let Some((rows, meta)) = pending {
         write_rows(connection, &rows, &meta).await?;
     }

@@ -8,11 +8,11 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
-use std::sync::PoisonError;
 
 use scrap_host::app::{self, PlannedImage};
 use scrap_host::image::root;
 use scrap_host::os::ids::IdRange;
+use scrap_host::os::sync::lock;
 use scrap_host::runtime::{Mount, SharedOwners, can_map_owners};
 use scrap_schema::id::GrainId;
 use scrap_schema::image::Digest;
@@ -72,7 +72,7 @@ pub(super) async fn create(
         let image = images::get(local, service, &facts::architecture()).await.map_err(failed)?;
         let root = name_of(service, ids).ok_or("the service names no digest")?;
         {
-            let _claims = apps.claims.lock().unwrap_or_else(PoisonError::into_inner);
+            let _claims = lock(&apps.claims);
             fs::write(folder.join(format!("{CLAIM}{root}")), "")?;
         }
         let path = apps.roots().join(&root);
@@ -123,7 +123,7 @@ pub(super) fn release(folder: &Path, kept: &BTreeSet<String>) -> io::Result<()> 
 pub(super) async fn remove_unclaimed(apps: &AppFiles) -> io::Result<()> {
     let (grains, roots, claims) = (apps.grains(), apps.roots(), apps.claims.clone());
     let remove = move || {
-        let (lock, mut trash) = (claims.lock().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        let (guard, mut trash) = (lock(&claims), Vec::new());
         let mut claimed = Vec::new();
         for grain in fs::read_dir(grains)? {
             claimed.extend(claims_in(&grain?.path())?);
@@ -137,7 +137,7 @@ pub(super) async fn remove_unclaimed(apps: &AppFiles) -> io::Result<()> {
                 trash.push(path);
             }
         }
-        drop(lock);
+        drop(guard);
         trash.iter().try_for_each(|path| app::remove_tree(path))
     };
     spawn_blocking(remove).await?

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use scrap_decide::node::{ActionLock, HostFacts};
+use scrap_host::os::sync::lock;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{Notify, RwLock};
@@ -45,7 +46,7 @@ pub struct Handle {
 impl Handle {
     /// Reads or changes the facts. Keep `f` short, because all other users wait meanwhile.
     pub fn with<R>(&self, f: impl FnOnce(&mut AgentState) -> R) -> R {
-        f(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut lock(&self.state))
     }
 
     /// Returns a copy of the facts.
@@ -81,20 +82,20 @@ impl Handle {
 
     /// Returns the views of a grain's snapshots.
     pub(crate) fn views(&self, grain: GrainId) -> Arc<Views> {
-        let mut all = self.views.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.views);
         all.retain(|_, views| Arc::strong_count(views) > 1);
         all.entry(grain).or_default().clone()
     }
 
     /// Returns the lock of the views of an orphan.
     pub(crate) fn orphan_views(&self, grain: GrainId, epoch: Epoch) -> OrphanViews {
-        let mut all = self.orphan_views.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.orphan_views);
         all.entry((grain, epoch)).or_default().clone()
     }
 
     /// Returns the lock with this name, for long work that waits for its turn.
     pub(crate) fn turn(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut all = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.turns);
         all.retain(|_, lock| Arc::strong_count(lock) > 1);
         all.entry(name.to_owned()).or_default().clone()
     }
@@ -156,7 +157,7 @@ impl Views {
     /// views later.
     #[must_use]
     pub(crate) fn keep(&self, used: UsedSnapshot) -> bool {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = lock(&self.shown);
         let is_first = shown.is_empty();
         shown.insert(used.key.1, used);
         is_first
@@ -164,7 +165,7 @@ impl Views {
 
     /// Releases all snapshots, after their views were removed.
     pub(crate) fn release(&self) {
-        let shown = std::mem::take(&mut *self.shown.lock().unwrap_or_else(PoisonError::into_inner));
+        let shown = std::mem::take(&mut *lock(&self.shown));
         drop(shown);
     }
 }

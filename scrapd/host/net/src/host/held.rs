@@ -1,8 +1,8 @@
 //! Keeps the list of the grains whose packets are held, and the rules of iptables that queue them.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use scrap_host_os::sync::lock;
 use scrap_schema::id::GrainId;
 
 use super::{HostNet, NFT};
@@ -26,10 +26,6 @@ pub(super) struct HeldInterfaces {
 }
 
 impl HeldInterfaces {
-    pub(super) fn lock(held: &Mutex<Self>) -> MutexGuard<'_, Self> {
-        held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the interfaces for the next table.
     pub(super) fn required(&self) -> BTreeSet<String> {
         self.wanted.iter().chain(self.inherited.iter().flatten()).cloned().collect()
@@ -40,7 +36,7 @@ impl HostNet {
     /// Sets the grains whose packets are held from the next [`Self::apply`] on. Unless the list `is_current`, those that
     /// an earlier daemon has held stay held, too.
     pub fn set_held(&self, grains: &BTreeSet<GrainId>, is_current: bool) {
-        let mut held = HeldInterfaces::lock(&self.held);
+        let mut held = lock(&self.held);
         held.wanted = grains.iter().copied().map(host_name).collect();
         if is_current {
             held.inherited = Some(BTreeSet::new());
@@ -50,17 +46,17 @@ impl HostNet {
     /// Returns whether the kernel holds the packets of a grain.
     #[must_use]
     pub fn holds(&self, grain: GrainId) -> bool {
-        HeldInterfaces::lock(&self.held).loaded.contains(&host_name(grain))
+        lock(&self.held).loaded.contains(&host_name(grain))
     }
 
     /// Reads which packets an earlier daemon has held, before its table is replaced.
     pub(super) async fn inherit_held(&self) {
-        if HeldInterfaces::lock(&self.held).inherited.is_none() {
+        if lock(&self.held).inherited.is_none() {
             // The chain exists only while packets are held.
             let listing =
                 NFT.run(&["list", "chain", "inet", &self.settings.table, "hold"], "").await;
             let found = hold::listed_interfaces(&listing.unwrap_or_default()).collect();
-            HeldInterfaces::lock(&self.held).inherited.get_or_insert(found);
+            lock(&self.held).inherited.get_or_insert(found);
         }
     }
 

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use scrap_host_os::sync::lock;
 use scrap_schema::id::GrainId;
 use scrap_schema::unit::MilliCpu;
 
@@ -47,7 +48,7 @@ impl Processors {
     pub(super) fn assign(&self, grain: GrainId, limit: MilliCpu) -> Vec<u32> {
         let wanted = usize::try_from(limit.0.div_ceil(1000)).unwrap_or(usize::MAX);
         let count = wanted.min(self.available.len());
-        let mut assigned = self.assigned.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut assigned = lock(&self.assigned);
         let present = assigned.remove(&grain).map(|assignment| assignment.processors);
         let processors = present.filter(|present| present.len() == count).unwrap_or_else(|| {
             let mut candidates = self.available.clone();
@@ -64,7 +65,7 @@ impl Processors {
 
     /// Forgets the processors of a container that has stopped.
     pub(super) fn release(&self, grain: GrainId) {
-        self.assigned.lock().unwrap_or_else(PoisonError::into_inner).remove(&grain);
+        lock(&self.assigned).remove(&grain);
     }
 }
 

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use scrap_host_os::processes::{Process, listening_sockets, open_sockets};
+use scrap_host_os::sync::lock;
 use scrap_schema::id::GrainId;
 
 use super::Processes;
@@ -22,13 +23,9 @@ type Sockets = BTreeMap<(GrainId, u16), BTreeSet<u64>>;
 pub(super) struct KnownSockets(Mutex<Sockets>);
 
 impl KnownSockets {
-    fn lock(&self) -> MutexGuard<'_, Sockets> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Forgets the sockets of a grain that has left this node.
     pub(super) fn forget(&self, grain: GrainId) {
-        self.lock().retain(|(of, _), _| *of != grain);
+        lock(&self.0).retain(|(of, _), _| *of != grain);
     }
 }
 
@@ -41,7 +38,7 @@ impl Processes {
         destination: Option<IpAddr>,
     ) -> CauseResult<Listener> {
         let grain_processes = self.keepers.running_record(grain).await?.grain_processes();
-        let known = self.known_sockets.lock().get(&(grain, port)).cloned().unwrap_or_default();
+        let known = lock(&self.known_sockets.0).get(&(grain, port)).cloned().unwrap_or_default();
         let search = move || -> io::Result<(Listener, BTreeSet<u64>)> {
             let sockets = listening_sockets(Process::current().pid, port, destination)?;
             if sockets.is_empty() {
@@ -56,7 +53,7 @@ impl Processes {
         };
         let (listener, own) =
             blocking_step("cannot read the sockets of this machine", search).await?;
-        self.known_sockets.lock().insert((grain, port), own);
+        lock(&self.known_sockets.0).insert((grain, port), own);
         Ok(listener)
     }
 }

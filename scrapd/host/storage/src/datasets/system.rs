@@ -5,7 +5,6 @@ use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::io::Errno;
 use tokio::sync::oneshot;
@@ -39,12 +38,6 @@ pub(crate) fn if_present<T>(found: io::Result<T>) -> io::Result<Option<T>> {
 /// Returns the cause for a task that was cancelled or has panicked.
 pub(crate) fn task_error(error: JoinError) -> Cause {
     io_error("the task was aborted", io::Error::other(error))
-}
-
-/// Locks a mutex and ignores poisoning. The state is plain data and valid after every statement, so a panic in another
-/// thread cannot have damaged it.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Creates a folder and its missing parents with this mode.
