@@ -12,8 +12,8 @@ use std::sync::Mutex;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use scrap_host::os::files::ignore_not_found;
 use scrap_host::os::sync;
-use scrap_host::os::tmpfs::ignore_not_found;
 use thiserror::Error;
 
 /// Name of the file that is locked while a daemon or a setup command uses the folder.

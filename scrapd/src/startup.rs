@@ -18,9 +18,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
+use scrap_host::os::files::ignore_not_found;
 use scrap_host::os::machine;
 use scrap_host::os::priority::{self, Priority};
-use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_schema::node::{NodeFacts, NodeRole};
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};

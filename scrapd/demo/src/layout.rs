@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use scrap_host::os::tmpfs::ignore_not_found;
+use scrap_host::os::files::ignore_not_found;
 use scrap_schema::api::API_PORT;
 use scrap_schema::id::Name;
 use serde::{Deserialize, Serialize};

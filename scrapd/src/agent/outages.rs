@@ -5,7 +5,6 @@
 //!
 //! **Invariant:** an idle node writes the file only if a grain of the cluster has a downtime budget.
 
-use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +13,7 @@ use std::time::Duration;
 use scrap_decide::facts::availability::{OutageTracker, resolution};
 use scrap_decide::facts::observed::LeaderContact;
 use scrap_host::os::clock;
+use scrap_host::os::files::read_json;
 use scrap_schema::availability::OutageCause;
 use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
@@ -47,12 +47,12 @@ struct Stored {
 /// Continues the records of the previous daemon. The host must be scanned, and the agent must not run yet.
 pub fn resume_outages(local: &LocalNode, data_dir: &Path) {
     let path = data_dir.join(FILE);
-    let stored = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-    if let Some(error) = stored.as_ref().err().filter(|it| it.kind() != ErrorKind::NotFound) {
+    let stored = read_json(&path).inspect_err(|error| {
         warn!(path = %path.display(), %error, "cannot read the outages of the previous run");
-    }
+    });
+    let stored: Option<Stored> = stored.ok().flatten();
     local.consensus.read(|cluster| {
-        let Stored { mut tracker, contact } = stored.unwrap_or_else(|_| {
+        let Stored { mut tracker, contact } = stored.unwrap_or_else(|| {
             let last_event = cluster.events.values().next_back().map(|event| event.at);
             let contact = last_event.map(|at| LeaderContact { at, silence: None, answered: None });
             Stored { tracker: OutageTracker::new(last_event.unwrap_or_else(clock::wall)), contact }

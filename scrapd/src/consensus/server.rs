@@ -19,7 +19,7 @@ use futures_util::StreamExt;
 use scrap_decide::apply::proposal_policy::authorize_proposal;
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
-use scrap_host::os::tmpfs::ignore_not_found;
+use scrap_host::os::files::ignore_not_found;
 use scrap_schema::command::Proposal;
 use scrap_schema::id::NodeId;
 use tokio::io::AsyncWriteExt;

@@ -16,7 +16,7 @@ mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use scrap_decide::node::ActionLock;
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_decide::state::rules::awaited_backup;
 use scrap_host::app;
+use scrap_host::os::files::ignore_not_found;
 use scrap_host::os::ids::IdRange;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::spec::app::{App, Service, Version};
@@ -122,12 +123,8 @@ async fn release_outdated(
         }
         roots::release(&folder, &names)
     });
-    match removed.await? {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(format!("cannot remove old files of its services: {error}").into())
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
+    ignore_not_found(removed.await?)
+        .map_err(|error| format!("cannot remove old files of its services: {error}").into())
 }
 
 /// Keeps the roots ready for the applications that this node owns or keeps a copy of, so that a failover needs no

@@ -21,6 +21,7 @@ use scrap_decide::state::tunnels::active_tunnel;
 use scrap_host::app::{self, Plan};
 use scrap_host::net::{GATEWAY4, LocalNetwork};
 use scrap_host::os::clock;
+use scrap_host::os::files::ignore_not_found;
 use scrap_host::os::sync::lock;
 use scrap_host::runtime::secrets;
 use scrap_host::storage::datasets::Datasets as _;
@@ -108,11 +109,9 @@ fn write_routes(local: &LocalNode, grain: GrainId, paused: &BTreeSet<HostName>) 
         ))
     });
     let Some(document) = document else { return Ok(()) };
-    match replace_file(&folder(local, grain).join("scrap.yml"), &format!("{document:#}\n")) {
-        // The proxy has not started here yet.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
+    let path = folder(local, grain).join("scrap.yml");
+    // The folder is missing if the proxy has not started here yet.
+    ignore_not_found(replace_file(&path, &format!("{document:#}\n")))
 }
 
 /// Keeps the routes and their checks up to date, until `shutdown` is cancelled.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use scrap_host::image::store::Store;
+use scrap_host::os::files::ignore_not_found;
 use scrap_host::os::sync::lock;
-use scrap_host::os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use tokio::sync::OwnedMutexGuard;
 

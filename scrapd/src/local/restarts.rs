@@ -4,12 +4,12 @@
 //! **Invariant:** both results are only for reports. No decision depends on them.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use scrap_decide::facts::host_alerts::HostAlert;
 use scrap_decide::node::StopReason;
 use scrap_decide::state::cluster::Grain;
+use scrap_host::os::files::read_json;
 use scrap_schema::id::GrainId;
 use scrap_schema::node::NodeRestart;
 use scrap_schema::time::Timestamp;
@@ -74,14 +74,10 @@ impl Restarts {
     /// Continues the records of the previous daemon in the present boot of the machine.
     pub(crate) fn read(data_dir: &Path, boot: Option<String>) -> Self {
         let path = data_dir.join(FILE);
-        let stored = match std::fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
-            content => content.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
-        };
-        let stored = stored.unwrap_or_else(|error| {
+        let stored = read_json::<Self>(&path).inspect_err(|error| {
             warn!(path = %path.display(), %error, "cannot read how the previous run has ended");
-            Self::default()
         });
+        let stored = stored.ok().flatten().unwrap_or_default();
         let has_booted = stored.boot.as_ref().zip(boot.as_ref()).map(|(then, now)| then != now);
         let cause = has_booted.map(|has_booted| match (has_booted, stored.has_ended) {
             (false, true) => StartCause::DaemonRestart,

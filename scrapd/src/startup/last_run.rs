@@ -11,6 +11,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use scrap_decide::facts::freshness::Confirmed;
+use scrap_host::os::files::if_present;
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -90,11 +91,8 @@ impl LastRun {
 fn log_files(data_dir: &Path) -> io::Result<LogFiles> {
     let mut files = LogFiles::default();
     for (file, name) in files.iter_mut().zip(LOG) {
-        *file = match std::fs::metadata(data_dir.join(name)) {
-            Ok(found) => Some((found.len(), found.mtime(), found.mtime_nsec())),
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
+        let found = if_present(std::fs::metadata(data_dir.join(name)))?;
+        *file = found.map(|it| (it.len(), it.mtime(), it.mtime_nsec()));
     }
     Ok(files)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use scrap_decide::state::cluster::Cluster;
-use scrap_host::os::tmpfs::ignore_not_found;
+use scrap_host::os::files::ignore_not_found;
 use scrap_host::os::{clock, shutdown};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::node::NodeRole;

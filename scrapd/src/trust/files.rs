@@ -4,11 +4,11 @@
 mod derived;
 mod encrypted;
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, KeyPair};
+use scrap_host::os::files::if_present;
 use scrap_schema::id::Name;
 use scrap_schema::time::Timestamp;
 
@@ -119,11 +119,9 @@ impl Files {
 
     /// Returns the text of a file as it is on the disk.
     fn find_stored(&self, name: &str) -> Result<Option<String>, TrustError> {
-        match std::fs::read(self.dir.join(name)) {
-            Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(self.file_error(name, error)),
-        }
+        let bytes = if_present(std::fs::read(self.dir.join(name)));
+        let bytes = bytes.map_err(|error| self.file_error(name, error))?;
+        Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
     fn read(&self, name: &str) -> Result<String, TrustError> {

@@ -156,7 +156,7 @@ pub fn has_next_plan(folder: &Path) -> bool {
 /// # Errors
 /// Returns the error of the file system.
 pub fn remove_next_plan(folder: &Path) -> io::Result<()> {
-    scrap_host_os::tmpfs::ignore_not_found(fs::remove_file(folder.join(NEXT_PLAN)))
+    scrap_host_os::files::ignore_not_found(fs::remove_file(folder.join(NEXT_PLAN)))
 }
 
 impl Plan {
@@ -177,7 +177,7 @@ impl Plan {
 /// Replaces a file in one step.
 fn put(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_file_name(".new");
-    scrap_host_os::tmpfs::ignore_not_found(fs::remove_file(&new))?;
+    scrap_host_os::files::ignore_not_found(fs::remove_file(&new))?;
     let mut file = fs::File::create_new(&new)?;
     file.write_all(content)?;
     file.set_permissions(fs::Permissions::from_mode(0o644))?;

@@ -12,6 +12,7 @@ pub mod clock;
 pub mod devices;
 pub mod disks;
 pub mod fence;
+pub mod files;
 mod forward;
 pub mod ids;
 pub mod jail_kernel;

@@ -21,11 +21,3 @@ pub fn random_name() -> io::Result<String> {
     sys::fill_random(&mut bytes)?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
-
-/// Ignores the error for a file or directory that does not exist, after an attempt to remove it.
-pub fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
-}

@@ -20,6 +20,7 @@ use std::process::ExitCode;
 
 use rustix::fs::{Mode, OFlags, fchmod, mkdirat};
 use scrap_archive::{Destination, Outcome, copy_with_holes, look, mirror, open_folder};
+use scrap_host_os::files::if_present;
 use serde::{Deserialize, Serialize};
 
 use scrap_host_os::processes::Process;
@@ -224,11 +225,8 @@ impl Files {
 
     fn index(&self, path: &str) -> io::Result<()> {
         writeln!(io::stdout(), "{IS_FILE}")?;
-        match self.entry(path) {
-            Ok((parent, name)) => mirror::write_index(&parent, name, io::stdout().lock()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error),
-        }
+        let Some((parent, name)) = if_present(self.entry(path))? else { return Ok(()) };
+        mirror::write_index(&parent, name, io::stdout().lock())
     }
 
     fn mirror(&self, path: &str) -> io::Result<Option<String>> {

@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use scrap_host_os::tmpfs::ignore_not_found;
+use scrap_host_os::files::{if_present, ignore_not_found};
 use scrap_schema::id::Epoch;
 use scrap_schema::time::Timestamp;
 
@@ -251,10 +251,8 @@ fn read_marks(folder: &Path, parts: &[u64], from: u64, next: u64) -> io::Result<
         if ends <= from || *begins >= next {
             continue;
         }
-        match fs::read_to_string(marks_path(folder, *begins)) {
-            Ok(text) => marks.extend(text.lines().filter_map(parse_mark)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => (),
-            Err(error) => return Err(error),
+        if let Some(text) = if_present(fs::read_to_string(marks_path(folder, *begins)))? {
+            marks.extend(text.lines().filter_map(parse_mark));
         }
     }
     Ok(marks)

@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 
 use scrap_schema::id::{GrainId, Name};
 
-use scrap_host_os::tmpfs::{HOMES, ignore_not_found, is_tmpfs, random_name};
+use scrap_host_os::files::ignore_not_found;
+use scrap_host_os::tmpfs::{HOMES, is_tmpfs, random_name};
 
 /// Directory of the secrets inside a container.
 pub const INSIDE: &str = "/run/secrets";

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Mode, OFlags, readlinkat};
 use scrap_archive::{Packer, Packing, look, names, open_folder, safe_mode};
+use scrap_host_os::files::if_present;
 use scrap_host_os::ids::{IDS_FILE, IdRange};
 use scrap_host_os::sys::Mounts;
 use scrap_host_os::sys::files::{open_beneath, open_in_root};
@@ -29,7 +30,6 @@ use scrap_schema::unit::Bytes;
 use serde::Deserialize;
 
 use crate::any::AnyDatasets;
-use crate::datasets::system::if_present;
 use crate::datasets::{self, DatasetId, Datasets as _};
 
 pub use changes::Selection;
@@ -223,6 +223,7 @@ impl FileTree {
         let mut resolver = Resolver::new(path);
         while let Some((parent, name)) = resolver.advance() {
             let parent = self.open_plain(&parent, OFlags::PATH)?;
+            // The program of a running grain can remove files at any time.
             match if_present(look(&parent, &name))? {
                 Some(about) if about.is_symlink() => {
                     resolver.follow(&link_target(parent, &name)?)?

@@ -10,7 +10,7 @@ use scrap_decide::explain::preview::state_after;
 use scrap_decide::state::cluster::Cluster;
 use scrap_decide::state::rules::describe_secrets;
 use scrap_host::os::clock;
-use scrap_host::os::tmpfs::ignore_not_found;
+use scrap_host::os::files::ignore_not_found;
 use scrap_schema::command::{BackupCommand, Command};
 use scrap_schema::id::Name;
 use scrap_schema::spec::TargetSpec;

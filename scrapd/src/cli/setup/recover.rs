@@ -13,6 +13,7 @@ use scrap_decide::explain::preview;
 use scrap_decide::state::cluster::{Cluster, Outcome, generation_after};
 use scrap_decide::state::rules::KEY_REPLACEMENT;
 use scrap_host::os::clock;
+use scrap_host::os::files::if_present;
 use scrap_host::os::sys::advice::START_COMMAND;
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::NodeId;
@@ -185,17 +186,10 @@ fn has_log(config: &Config, identity: &NodeIdentity) -> anyhow::Result<()> {
 /// Returns the new generation of an interrupted recovery.
 fn interrupted_generation(data_dir: &DataDir) -> anyhow::Result<Option<u64>> {
     let path = data_dir.path().join(RECOVERING);
-    match std::fs::read_to_string(&path) {
-        Ok(text) => {
-            let generation = text.trim().parse();
-            Ok(Some(
-                generation
-                    .with_context(|| format!("`{}` contains no generation", path.display()))?,
-            ))
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("cannot read `{}`", path.display())),
-    }
+    let text = if_present(std::fs::read_to_string(&path));
+    let text = text.with_context(|| format!("cannot read `{}`", path.display()))?;
+    let generation = text.map(|text| text.trim().parse::<u64>()).transpose();
+    generation.with_context(|| format!("`{}` contains no generation", path.display()))
 }
 
 /// Reads the output of `--show` from the other survivors.

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use scrap_host::app::{self, PlannedImage};
 use scrap_host::image::root;
+use scrap_host::os::files::if_present;
 use scrap_host::os::ids::IdRange;
 use scrap_host::os::sync::lock;
 use scrap_host::runtime::{Mount, SharedOwners, can_map_owners};
@@ -105,10 +106,8 @@ pub(super) async fn mounts(
 
 /// Returns the names of the roots that the folder of a grain claims. Blocks.
 fn claims_in(folder: &Path) -> io::Result<Vec<String>> {
-    let entries = match fs::read_dir(folder) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?.collect::<io::Result<Vec<_>>>()?,
-    };
+    let Some(entries) = if_present(fs::read_dir(folder))? else { return Ok(Vec::new()) };
+    let entries = entries.collect::<io::Result<Vec<_>>>()?;
     let names = entries.iter().map(fs::DirEntry::file_name);
     Ok(names.filter_map(|name| Some(name.to_str()?.strip_prefix(CLAIM)?.to_owned())).collect())
 }

@@ -3,7 +3,7 @@
 //! An encrypted file has three lines: [`HEADER`], the key, and the recovery slot of its node. So the recovery key also
 //! opens a `ca.key` that an operator has copied to another node.
 
-use scrap_host::os::tmpfs::ignore_not_found;
+use scrap_host::os::files::ignore_not_found;
 
 use super::{AUTHORITY_KEY, Files, KEY, RECOVERY_SLOT};
 use crate::trust::disk_key::DiskKey;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use scrap_host_os::tmpfs::ignore_not_found;
+use scrap_host_os::files::{ignore_not_found, read_json};
 
 use crate::error::{NetError, NetProblem};
 use crate::interfaces::Interfaces;
@@ -246,13 +246,8 @@ impl Kernel {
     }
 
     fn original_values(&self) -> Result<BTreeMap<String, String>, NetError> {
-        match fs::read(&self.backup) {
-            Ok(text) => {
-                serde_json::from_slice(&text).map_err(|error| self.backup_error(error.into()))
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
-            Err(error) => Err(self.backup_error(error)),
-        }
+        let stored = read_json(&self.backup).map_err(|error| self.backup_error(error))?;
+        Ok(stored.unwrap_or_default())
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
-use scrap_host_os::tmpfs::ignore_not_found;
+use scrap_host_os::files::ignore_not_found;
 use serde::{Deserialize, Serialize};
 
 use crate::error::NetError;

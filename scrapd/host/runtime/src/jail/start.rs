@@ -7,8 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use scrap_host_net;
+use scrap_host_os::files::ignore_not_found;
 use scrap_host_os::ids::{IDS_FILE, IdRange};
-use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Span;

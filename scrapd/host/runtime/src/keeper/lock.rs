@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use scrap_host_os::files::if_present;
 use scrap_schema::unit::Span;
 
 use scrap_host_os::clock;
@@ -60,11 +61,7 @@ impl Lock {
 
 /// Returns whether a keeper holds the lock.
 pub(crate) fn is_held(folder: &Path) -> io::Result<bool> {
-    let file = match File::open(folder.join(NAME)) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-        Err(error) => return Err(error),
-    };
+    let Some(file) = if_present(File::open(folder.join(NAME)))? else { return Ok(false) };
     match flock(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(false),
         Err(Errno::WOULDBLOCK) => Ok(true),

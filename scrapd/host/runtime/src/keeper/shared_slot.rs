@@ -3,6 +3,7 @@
 
 use std::io;
 
+use scrap_host_os::files::if_present;
 use scrap_host_os::processes::Process;
 use scrap_schema::time::BootTime;
 
@@ -16,11 +17,8 @@ pub(super) struct KeeperSlot(Option<(&'static SharedState, GuardSlot<'static>)>)
 impl KeeperSlot {
     pub(super) fn claim(order: &KeeperOrder, keeper: Process) -> io::Result<Self> {
         let run_dir = order.folder.parent().unwrap_or(&order.folder);
-        let shared_state = match SharedState::open(&SharedState::path(run_dir)) {
-            Ok(shared_state) => shared_state,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self(None)),
-            Err(error) => return Err(error),
-        };
+        let opened = if_present(SharedState::open(&SharedState::path(run_dir)))?;
+        let Some(shared_state) = opened else { return Ok(Self(None)) };
         // The mapping is needed until this process ends.
         let shared_state: &'static SharedState = Box::leak(Box::new(shared_state));
         let slot = shared_state.claim(&SlotContents {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use scrap_host_os::files::ignore_not_found;
 use scrap_host_os::processes::ContainerScope;
-use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;

@@ -10,6 +10,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
+use scrap_host_os::files::if_present;
 use scrap_schema::spec::app::is_service_name;
 
 use super::{parse_mark, part_path, read_marks};
@@ -33,10 +34,7 @@ fn service_of(line: &[u8]) -> Option<&str> {
 }
 
 fn read_file(folder: &Path) -> io::Result<Vec<u8>> {
-    match fs::read(folder.join(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        other => other,
-    }
+    Ok(if_present(fs::read(folder.join(FILE)))?.unwrap_or_default())
 }
 
 /// Returns the lines of the file that begin before an offset. It has later ones until their part is deleted.

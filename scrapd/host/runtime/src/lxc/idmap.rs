@@ -19,6 +19,7 @@ use rustix::fs::{
     fchmod, fchown, fgetxattr, fgetxattr_query, fsetxattr, open, openat, openat2, statat,
 };
 use rustix::io::Errno;
+use scrap_host_os::files::if_present;
 use scrap_host_os::ids::IdRange;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::{IDS_DEFAULT, IDS_MAX};
@@ -306,11 +307,7 @@ fn write_as_json(path: &Path, what: &impl Serialize) -> IdmapResult<()> {
 }
 
 fn read(path: &Path) -> IdmapResult<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io_at(path)(error)),
-    }
+    if_present(fs::read(path)).map_err(io_at(path))
 }
 
 /// Changes the owners of a tree to the ids of a grain. `marker` describes the present ids; `None`: those of a template.

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use scrap_host_os::files::ignore_not_found;
 use scrap_host_os::ids::{IDS_FILE, IdRange};
 use scrap_host_os::processes::{self, Usage};
-use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Bytes;

@@ -18,8 +18,8 @@ use rustix::mount::{
     MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
     mount_bind, mount_change, move_mount, open_tree, unmount,
 };
+use scrap_host_os::files::ignore_not_found;
 use scrap_host_os::ids::IdRange;
-use scrap_host_os::tmpfs::ignore_not_found;
 use scrap_schema::api::LayerUsage;
 
 use crate::keepers::io_cause;

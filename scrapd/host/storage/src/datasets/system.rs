@@ -27,14 +27,6 @@ pub(crate) fn path_error<E: Into<io::Error>>(call: &str, path: &Path) -> impl Fn
     move |error| io_error(format!("cannot {call} {}", path.display()), error)
 }
 
-/// Returns `None` for an entry that does not exist. The program of a running grain can remove files at any time.
-pub(crate) fn if_present<T>(found: io::Result<T>) -> io::Result<Option<T>> {
-    match found {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        found => found.map(Some),
-    }
-}
-
 /// Returns the cause for a task that was cancelled or has panicked.
 pub(crate) fn task_error(error: JoinError) -> Cause {
     io_error("the task was aborted", io::Error::other(error))

@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use scrap_host_os::tmpfs::ignore_not_found;
+use scrap_host_os::files::{if_present, ignore_not_found};
 use scrap_schema::unit::Bytes;
 
-pub(super) use crate::datasets::system::{if_present, io_error, make_dir, path_error, random};
+pub(super) use crate::datasets::system::{io_error, make_dir, path_error, random};
 use crate::datasets::{Cause, Space};
 
 /// Result inside this backend. The caller adds the dataset to the error.

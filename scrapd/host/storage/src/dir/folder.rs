@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use scrap_host_os::files::if_present;
 use scrap_schema::id::Epoch;
 use scrap_schema::snapshot::{Guid, Snapshot};
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::files::{self, Result, damaged_file, if_present, io_error, path_error};
+use super::files::{self, Result, damaged_file, io_error, path_error};
 use super::index::Index;
 use super::manifest::{Hash, SnapshotManifest};
 use super::pack::{PackWriter, Packs};

@@ -6,7 +6,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use scrap_host_os::tmpfs::{HOMES, ignore_not_found, is_tmpfs, random_name};
+use scrap_host_os::files::ignore_not_found;
+use scrap_host_os::tmpfs::{HOMES, is_tmpfs, random_name};
 
 /// Creates an empty file for the state at `path`. Returns it with its actual path. [`install`] makes it available at
 /// `path`.

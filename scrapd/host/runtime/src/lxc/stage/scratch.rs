@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, chown};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use scrap_host_os::tmpfs::ignore_not_found;
+use scrap_host_os::files::ignore_not_found;
 use scrap_schema::api::LayerUsage;
 use scrap_schema::unit::Bytes;
 
