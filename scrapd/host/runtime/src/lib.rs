@@ -52,6 +52,7 @@ pub use error::{Result, RuntimeCause, RuntimeError};
 pub use mounts::{
     DEVICE_FOLDER, Device, IMAGE_FOLDER, Mount, SharedOwners, can_map_owners, device_links,
 };
+pub use scrap_schema::api::ServiceActivity as Activity;
 pub use service_action::ServiceAction;
 
 /// Parameters of a start.
@@ -220,19 +221,6 @@ impl ServiceState {
     pub(crate) fn new(name: &str, activity: Activity, words: &str) -> Self {
         Self { name: name.to_owned(), activity, words: words.to_owned(), restarts: None }
     }
-}
-
-/// State of a service.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Activity {
-    /// It runs, or it has completed its work.
-    Active,
-    /// It is starting or stopping.
-    Changing,
-    /// It does not run.
-    Inactive,
-    /// It has failed, or it cannot be started.
-    Failed,
 }
 
 /// The program that listens on a TCP port in the network of a grain.

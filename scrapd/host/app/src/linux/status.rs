@@ -3,26 +3,18 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 
+pub(super) use scrap_schema::api::ServiceActivity as Activity;
 use scrap_schema::api::ServiceRestarts;
 use scrap_schema::spec::app::ALL_SERVICES;
 use serde::Serialize;
 
 use super::{RUN, write};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Activity {
-    Active,
-    Changing,
-    /// A user has stopped it.
-    Inactive,
-    Failed,
-}
-
 /// An entry of the file. `lxc::supervisor` of the runtime parses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct State {
     pub(super) name: String,
+    /// `Inactive`: a user has stopped it.
     pub(super) activity: Activity,
     pub(super) words: String,
     /// The first process, if the service runs.

@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use scrap_decide::state::cluster::Cluster;
 use scrap_decide::state::refusal::{IS_OUTDATED, Refusal};
-use scrap_host::runtime::{Activity, Runtime, ServiceAction, ServiceState};
-use scrap_schema::api::{ServiceActivity, ServiceView, ServicesView};
+use scrap_host::runtime::{Runtime, ServiceAction, ServiceState};
+use scrap_schema::api::{ServiceView, ServicesView};
 use scrap_schema::feature::Feature;
 use scrap_schema::spec::app::{ALL_SERVICES, is_service_name};
 use scrap_schema::unit::Span;
@@ -107,17 +107,6 @@ fn require_current_owner(cluster: &Cluster, name: &str) -> ApiResult<()> {
     }
 }
 
-fn service_view(reported: ServiceState) -> ServiceView {
-    let activity = match reported.activity {
-        Activity::Active => ServiceActivity::Active,
-        Activity::Changing => ServiceActivity::Changing,
-        Activity::Inactive => ServiceActivity::Inactive,
-        Activity::Failed => ServiceActivity::Failed,
-    };
-    ServiceView {
-        name: reported.name,
-        activity,
-        words: reported.words,
-        restarts: reported.restarts,
-    }
+fn service_view(ServiceState { name, activity, words, restarts }: ServiceState) -> ServiceView {
+    ServiceView { name, activity, words, restarts }
 }
