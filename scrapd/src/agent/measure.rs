@@ -211,8 +211,8 @@ async fn read_pool(local: &LocalNode) -> PoolFacts {
         (Err(error), _) => unanswered(&error),
         (Ok(health), Err(error)) if health.state == PoolState::Online => unanswered(error),
         (Ok(health), _) => {
-            let facts = health.with(Space::default());
-            PoolFacts { used, free, what: facts.what.or_else(|| full_data_folder(local)), ..facts }
+            let what = health.what.or_else(|| full_data_folder(local));
+            PoolFacts { used, free, what, ..health }
         }
     }
 }

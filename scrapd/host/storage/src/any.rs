@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::datasets::{
     self, Dataset, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Frozen, Incoming,
-    OtherDatasets, PoolHealth, Space, Written,
+    OtherDatasets, PoolFacts, Space, Written,
 };
 use crate::dir::DirDatasets;
 use crate::mem::MemDatasets;
@@ -157,7 +157,7 @@ impl Datasets for AnyDatasets {
         fn diff(&self, id: DatasetId, from: Guid, limit: usize) -> datasets::Result<Diff>;
         fn destroy(&self, id: DatasetId) -> datasets::Result<()>;
         fn space(&self) -> datasets::Result<Space>;
-        fn health(&self) -> datasets::Result<PoolHealth>;
+        fn health(&self) -> datasets::Result<PoolFacts>;
         fn scrub(&self, before: Timestamp) -> datasets::Result<bool>;
     }
 }

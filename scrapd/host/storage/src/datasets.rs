@@ -37,8 +37,8 @@ pub use error::{Cause, DatasetError, Result};
 pub(crate) use error::{invalid_stream, read_error, write_error};
 pub(crate) use orphan_request::OrphanRequest;
 pub use other::OtherDatasets;
-pub use pool::{PoolHealth, Space};
-pub use scrap_schema::node::{DatasetRole, PoolState};
+pub use pool::Space;
+pub use scrap_schema::node::{DatasetRole, PoolFacts, PoolState};
 
 /// Parameters of a stream to receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -434,16 +434,10 @@ pub trait Datasets: Send + Sync + 'static {
     /// Returns the space of the storage that holds the datasets.
     fn space(&self) -> impl Future<Output = Result<Space>> + Send;
 
-    /// Returns the health of the storage that holds the datasets. Only ZFS can detect problems.
-    fn health(&self) -> impl Future<Output = Result<PoolHealth>> + Send {
-        std::future::ready(Ok(PoolHealth {
-            state: PoolState::Online,
-            errors: 0,
-            scrubbed: None,
-            busy: false,
-            resilvered_percent: None,
-            what: None,
-        }))
+    /// Returns the health of the storage that holds the datasets. Only ZFS can detect problems. `used` and `free` are
+    /// zero, because [`Datasets::space`] can fail on its own.
+    fn health(&self) -> impl Future<Output = Result<PoolFacts>> + Send {
+        std::future::ready(Ok(PoolFacts::default()))
     }
 
     /// Starts a scrub, which reads and verifies all data in the background. Does nothing if the last scrub ended after

@@ -18,7 +18,7 @@ use super::role::is_mountpoint;
 use super::{ZfsDatasets, names, task_error};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Frozen,
-    Incoming, OrphanRequest, OtherDatasets, PoolHealth, Result, Space, Written,
+    Incoming, OrphanRequest, OtherDatasets, PoolFacts, Result, Space, Written,
 };
 
 impl ZfsDatasets {
@@ -369,7 +369,7 @@ impl Datasets for ZfsDatasets {
         self.inner.space().await.map_err(DatasetError::of_storage("measure the pool"))
     }
 
-    async fn health(&self) -> Result<PoolHealth> {
+    async fn health(&self) -> Result<PoolFacts> {
         self.inner.health().await.map_err(|cause| {
             let work = match cause {
                 Cause::KeyNotLoaded { .. } => "use the pool",

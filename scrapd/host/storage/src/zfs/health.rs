@@ -5,11 +5,11 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
 use super::{Result, ZfsBackend, output};
-use crate::datasets::{PoolHealth, PoolState, Space};
+use crate::datasets::{PoolFacts, PoolState, Space};
 
 impl ZfsBackend {
     /// See `Datasets::health`.
-    pub(super) async fn health(&self) -> Result<PoolHealth> {
+    pub(super) async fn health(&self) -> Result<PoolFacts> {
         let pool = self.names.pool();
         let word = self.tools.zpool(&["list", "-H", "-o", "health", pool]).await?;
         let mut state = parse_pool_state(word.trim());
@@ -39,7 +39,8 @@ impl ZfsBackend {
                 Some(format!("{pool}: {message} See `zpool status {pool}`."))
             }
         };
-        Ok(PoolHealth { state, errors, scrubbed, busy, resilvered_percent, what })
+        let unmeasured = PoolFacts::default();
+        Ok(PoolFacts { state, errors, scrubbed, busy, resilvered_percent, what, ..unmeasured })
     }
 
     /// See `Datasets::scrub`.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{PoolFacts, PoolMember};
+use scrap_schema::unit::Bytes;
 
 use super::{EncryptedRoot, Result, ZfsBackend, ZfsDatasets, ZfsSettings, lock};
 use crate::datasets::{self, Cause, DatasetError, DatasetId, Space};
@@ -209,13 +210,14 @@ impl ZfsPools {
         };
         lock(&slot.state).is_imported = true;
         if health.state.has_failed() {
-            return Ok(health.with(Space::default()));
+            return Ok(health);
         }
         let backend = match opened {
             Some(backend) => backend,
             None => self.open_slot(slot).await?,
         };
-        let mut facts = health.with(backend.inner.space().await?);
+        let Space { total, free } = backend.inner.space().await?;
+        let mut facts = PoolFacts { used: Bytes(total.0.saturating_sub(free.0)), free, ..health };
         if !lock(&slot.state).is_reconciled {
             let conflicts = self.reconcile(name, &backend).await?;
             lock(&slot.state).is_reconciled = conflicts.is_empty();

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::{ZfsDatasets, ZfsPools, lock};
 use crate::datasets::{
     Cause, Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets, Diff, Frozen,
-    Incoming, OtherDatasets, PoolHealth, Result, Space, Written,
+    Incoming, OtherDatasets, PoolFacts, Result, Space, Written,
 };
 
 /// Implements methods in the pool of their first argument.
@@ -150,7 +150,7 @@ impl Datasets for ZfsPools {
         self.main.space().await
     }
 
-    async fn health(&self) -> Result<PoolHealth> {
+    async fn health(&self) -> Result<PoolFacts> {
         self.main.health().await
     }
 
