@@ -103,8 +103,10 @@ function AddNotifier({ existing }: { existing: string[] }) {
   const run = async (report: Report) => {
     const spec = { service: service.value, to, from, ...filters };
     const secret = [url.value.trim(), ...headers].join('\n');
-    const exists = (await body(api.GET('/v1/notifiers'))).some((it) => it.metadata.name === name.value);
-    const tested = exists ? await testReplacement(name.value, spec, secret, report) : undefined;
+    const present = (await body(api.GET('/v1/notifiers'))).find((it) => it.metadata.name === name.value);
+    // The record of a failure ends only with a test of the notifier itself, so a failing one is replaced at once.
+    const isWorking = present !== undefined && present.status.error == null;
+    const tested = isWorking ? await testReplacement(name.value, spec, secret, report) : undefined;
     await save(name.value, spec, secret);
     return tested ?? testFromVoters(name.value, report);
   };
