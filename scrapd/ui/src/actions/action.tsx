@@ -1,6 +1,7 @@
 // The dialog of every action: its form, its plan with downtime and loss, the command for `scrapctl`, and its progress.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { useLocation } from 'preact-iso';
 import { problemOf, type ShownProblem } from '../api/client';
 import type { DryRun, Operation } from '../api/types';
 import { type Reading, refreshAll, useRead } from '../live/resource';
@@ -35,6 +36,8 @@ interface ActionProps {
   /** The downtime and the loss, unless the plan states them. */
   effects?: { downtime: Effect; loss: Effect };
   run: (report: (progress: string) => void) => Promise<Outcome | undefined>;
+  /** The path that the page opens behind the dialog when `run` has succeeded. */
+  leadsTo?: string;
   children?: ComponentChildren;
 }
 
@@ -93,7 +96,8 @@ function usePlan(props: ActionProps, isWanted: boolean): Reading<DryRun | undefi
 }
 
 export function Action(props: ActionProps) {
-  const { title, button, command, isDangerous, isReady = true, effects, run, children } = props;
+  const { title, button, command, isDangerous, isReady = true, effects, run, leadsTo, children } = props;
+  const { route } = useLocation();
   const [progress, setProgress] = useState<string>();
   const [outcome, setOutcome] = useState<Outcome>();
   const [problem, setProblem] = useState<ShownProblem>();
@@ -111,6 +115,7 @@ export function Action(props: ActionProps) {
     setProgress('Sending the request…');
     try {
       const result = await run(setProgress);
+      if (leadsTo) route(leadsTo);
       if (result) setOutcome(result);
       // The user may have opened another dialog meanwhile.
       else if (closeButton.current?.isConnected) closeDialog();

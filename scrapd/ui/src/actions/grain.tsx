@@ -1,6 +1,5 @@
 // The actions that start, stop, move, clone and remove a grain.
 import { useSignal } from '@preact/signals';
-import { useLocation } from 'preact-iso';
 import { api, body, named } from '../api/client';
 import type { DryRun, Grain, Stored } from '../api/types';
 import { isVolume } from '../grains/status';
@@ -107,7 +106,6 @@ export function Clone({ grain, snapshot }: { grain: Grain; snapshot?: string }) 
 export function Remove({ grain }: { grain: Stored }) {
   const { name, id = name } = grain.metadata;
   const purge = grain.status.state === 'trashed';
-  const { route } = useLocation();
   const isSure = useSignal(false);
   // A grain in the trash can have the name of another grain.
   const call = (dryRun: boolean) => api.DELETE('/v1/grains/{name}', {
@@ -116,11 +114,6 @@ export function Remove({ grain }: { grain: Stored }) {
   const loss: [string, string] = purge
     ? ['All its data', 'With its copies, snapshots and orphans']
     : ['None for 7 days', 'Then the trash deletes its data'];
-  const run = async () => {
-    await call(false);
-    if (!purge) route('/ui/grains');
-    return undefined;
-  };
   return (
     <Action title={purge ? `Delete ${name} permanently` : `Move ${name} to the trash`} isDangerous
       button={purge ? 'Delete permanently' : 'Move to the trash'}
@@ -128,7 +121,8 @@ export function Remove({ grain }: { grain: Stored }) {
       effects={isVolume(grain)
         ? undefined
         : { downtime: [purge ? 'Permanent' : 'Until you restore it', 'It does not run any more'], loss }}
-      plan={async () => (await body(call(true))) as DryRun} run={run}>
+      plan={async () => (await body(call(true))) as DryRun} run={() => finished(call(false))}
+      leadsTo={purge ? undefined : '/ui/grains'}>
       {purge && <CheckField label="I do not need its data any more" value={isSure} required />}
     </Action>
   );

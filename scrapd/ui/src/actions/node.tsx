@@ -1,6 +1,5 @@
 // The actions for nodes.
 import { useSignal } from '@preact/signals';
-import { useLocation } from 'preact-iso';
 import { api, body, named } from '../api/client';
 import type { DryRun, Schemas } from '../api/types';
 import { CheckField, SelectField } from '../parts/fields';
@@ -53,13 +52,12 @@ export function ConfirmOff({ name }: { name: string }) {
 }
 
 export function RemoveNode({ name }: { name: string }) {
-  const { route } = useLocation();
   const call = (dryRun: boolean) =>
     api.DELETE('/v1/nodes/{name}', { params: { path: { name }, query: { dryRun, force: true } } });
   return (
     <Action title={`Remove ${name} from the cluster`} button="Remove now" isDangerous
       command={scrapctl('node', 'rm', name)} plan={() => body(call(true))}
-      run={() => finished(call(false).then(() => route('/ui/nodes')))} />
+      run={() => finished(call(false))} leadsTo="/ui/nodes" />
   );
 }
 

@@ -1,6 +1,5 @@
 // The actions for orphans.
 import { useSignal } from '@preact/signals';
-import { useLocation } from 'preact-iso';
 import { api, body } from '../api/client';
 import type { Orphan } from '../api/types';
 import { CheckField, isName, NameField } from '../parts/fields';
@@ -52,17 +51,12 @@ export function ForkOrphan({ orphan: { id, grainName } }: Props) {
 }
 
 export function PromoteOrphan({ orphan: { id, grainName } }: Props) {
-  const { route } = useLocation();
   const call = (dryRun: boolean) =>
     api.POST('/v1/orphans/{id}/promote', { params: { path: { id } }, body: { dryRun } });
-  const run = async () => {
-    const outcome = await started(call(false));
-    route(`/ui/grains/${grainName ?? ''}`);
-    return outcome;
-  };
   return (
     <Action title={`Make the orphan the data of ${grainName ?? 'its grain'}`} button="Promote now" isDangerous
-      command={scrapctl('orphan', 'promote', id)} plan={() => body(call(true))} run={run}
+      command={scrapctl('orphan', 'promote', id)} plan={() => body(call(true))}
+      run={() => started(call(false))} leadsTo={`/ui/grains/${grainName ?? ''}`}
       effects={{
         downtime: ['A stop and a start', 'The grain is stopped while its data changes'],
         loss: ['Newer writes', 'The current data is kept only as an orphan'],
@@ -71,18 +65,13 @@ export function PromoteOrphan({ orphan: { id, grainName } }: Props) {
 }
 
 export function DiscardOrphan({ orphan: { id, grainName, newer } }: Props) {
-  const { route } = useLocation();
   const isSure = useSignal(false);
   const call = (dryRun: boolean) =>
     api.POST('/v1/orphans/{id}/discard', { params: { path: { id } }, body: { dryRun } });
-  const run = async () => {
-    const outcome = await started(call(false));
-    route(`/ui/grains/${grainName ?? ''}`);
-    return outcome;
-  };
   return (
     <Action title="Delete the orphan permanently" button="Delete permanently" isDangerous
-      command={scrapctl('orphan', 'discard', id)} plan={() => body(call(true))} run={run}
+      command={scrapctl('orphan', 'discard', id)} plan={() => body(call(true))}
+      run={() => started(call(false))} leadsTo={`/ui/grains/${grainName ?? ''}`}
       effects={{
         downtime: ['None', 'The grain is not stopped'], loss: [`About ${size(newer)}`, 'The writes of the orphan'],
       }}>

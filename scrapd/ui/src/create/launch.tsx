@@ -1,5 +1,4 @@
 // Shows the manifest of a new grain with the nodes that could run it, and creates the grain.
-import { useLocation } from 'preact-iso';
 import { Action, started } from '../actions/action';
 import { api, body } from '../api/client';
 import { may } from '../api/roles';
@@ -35,16 +34,12 @@ async function planOf(manifest: GrainManifest, isComplete: boolean): Promise<Dry
 }
 
 export function LaunchDialog({ manifest, command, notes, prepare }: Props) {
-  const { route } = useLocation();
   const { name } = manifest.metadata;
-  const run = async (report: (progress: string) => void) => {
-    const outcome = await started(api.POST('/v1/grains', { body: (await prepare?.(report)) ?? manifest }));
-    route(`/ui/grains/${name}`);
-    return outcome;
-  };
+  const run = async (report: (progress: string) => void) =>
+    started(api.POST('/v1/grains', { body: (await prepare?.(report)) ?? manifest }));
   return (
     <Action title={`Create ${name}`} button="Create now" command={command} plan={() => planOf(manifest, !prepare)}
-      run={run}>
+      run={run} leadsTo={`/ui/grains/${name}`}>
       <pre dir="ltr">{manifestOf(manifest)}</pre>
       {notes?.map((text) => <p key={text}><Sentence text={text} /></p>)}
     </Action>

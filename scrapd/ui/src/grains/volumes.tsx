@@ -1,5 +1,4 @@
 // Volumes and devices in lists and on the page of a grain. A volume has the page of a grain, because they share names.
-import { useLocation } from 'preact-iso';
 import { Action, started } from '../actions/action';
 import { api } from '../api/client';
 import type { Grain, Schemas, Volume } from '../api/types';
@@ -72,18 +71,13 @@ export function Devices({ grain: { status } }: { grain: Grain }) {
 
 export function NewVolume() {
   const settings = useSettings();
-  const { route } = useLocation();
   const metadata = { name: settings.name.value, labels: pairsIn(settings.labels.value) };
   const spec = { size: settings.disk.value || undefined, policy: settings.policy.value || undefined };
   const options = [option('--size', spec.size), option('--policy', spec.policy)];
-  const run = async () => {
-    const body = { apiVersion: 'scrap/v1', kind: 'Volume', metadata, spec } as const;
-    const outcome = await started(api.POST('/v1/volumes', { body }));
-    route(`/ui/grains/${metadata.name}`);
-    return outcome;
-  };
+  const body = { apiVersion: 'scrap/v1', kind: 'Volume', metadata, spec } as const;
+  const run = () => started(api.POST('/v1/volumes', { body }));
   return (
-    <Action title="New volume" button="Create now" run={run}
+    <Action title="New volume" button="Create now" run={run} leadsTo={`/ui/grains/${metadata.name}`}
       command={scrapctl('volume', 'create', metadata.name, options, pairOptions('--label', metadata.labels))}>
       <NameField value={settings.name} />
       <TextField label="Size" value={settings.disk} pattern={SIZE} help="Such as 500GiB. By default, no limit" />

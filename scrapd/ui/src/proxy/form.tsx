@@ -1,7 +1,6 @@
 // The form that creates or changes the proxy.
 import { useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { useLocation } from 'preact-iso';
 import { Action } from '../actions/action';
 import { pinImages } from '../actions/images';
 import { api, ApiError, body, named, newSecretName, putSecret } from '../api/client';
@@ -31,7 +30,6 @@ async function prerequisites(range?: string): Promise<Schemas['AnyManifest'][]> 
 }
 
 export function ProxyForm({ present }: { present?: Grain }) {
-  const { route } = useLocation();
   const { proxy, tunnel } = present?.spec ?? {};
   const { acme } = proxy ?? {};
   const [domains, email] = [useSignal(proxy?.domains?.join(' ') ?? ''), useSignal(acme?.email ?? '')];
@@ -76,7 +74,6 @@ export function ProxyForm({ present }: { present?: Grain }) {
       params: { query: { checkIndex: modifyIndex } },
       body: [...others, { apiVersion, kind: 'Grain', metadata: { name, labels, annotations }, spec: applied }],
     }));
-    route(`/ui/grains/${name}`);
     return outcomeOf(result);
   };
   const command = inSequence(
@@ -87,7 +84,8 @@ export function ProxyForm({ present }: { present?: Grain }) {
   );
   return (
     <Action title={present ? 'Change the proxy' : 'Set up the proxy'} button={present ? 'Change now' : 'Create now'}
-      command={command} run={run} isReady={networkNames !== undefined}>
+      command={command} run={run} isReady={networkNames !== undefined}
+      leadsTo={`/ui/grains/${present?.metadata.name ?? PROXY}`}>
       <TextField label="Domain" value={domains} required pattern={` *${HOST}( +${HOST})* *`}
         help="A subdomain only for your applications, such as home.example.org" />
       {lacksNetwork && (
