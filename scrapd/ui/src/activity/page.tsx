@@ -6,8 +6,8 @@ import type { Operation, Schemas } from '../api/types';
 import { useRead } from '../live/resource';
 import { openDialog } from '../parts/dialog';
 import { State } from '../parts/icon';
-import { Card, Head, Loaded, Tabs } from '../parts/layout';
-import { Table } from '../parts/table';
+import { Card, Head, Tabs } from '../parts/layout';
+import { LoadedTable } from '../parts/table';
 import { Command, Sentence } from '../parts/text';
 import { capital, dayAndClock } from '../text/format';
 import { Events } from './events';
@@ -30,24 +30,21 @@ function Operations() {
     summary.message ?? needs?.what ?? waiting?.reason ?? progress?.text ?? '';
   return (
     <Card title="Operations" aside={<Command text="scrapctl op ls" />}>
-      <Loaded from={operations}>
-        {(rows) => (
-          <Table rows={rows} id={(it) => it.id} empty="There was no operation yet." columns={[
-            { head: 'Requested', class: 'time', cell: (it) => dayAndClock(it.created) },
-            { head: 'Operation', class: 'text', cell: opener },
-            { head: 'State', cell: (it) => <State tone={OPERATION_TONES[it.state]}>{it.state}</State> },
-            { head: 'Result', class: 'wide text', cell: (it) => <Sentence text={result(it)} /> },
-          ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={operations} id={(it) => it.id} empty="There was no operation yet." columns={[
+        { head: 'Requested', class: 'time', cell: (it) => dayAndClock(it.created) },
+        { head: 'Operation', class: 'text', cell: opener },
+        { head: 'State', cell: (it) => <State tone={OPERATION_TONES[it.state]}>{it.state}</State> },
+        { head: 'Result', class: 'wide text', cell: (it) => <Sentence text={result(it)} /> },
+      ]} />
     </Card>
   );
 }
 
 function Audit() {
-  const audit = useRead((query) => body(api.GET('/v1/audit', { params: { query: { ...query, limit: LIMIT } } })), [], {
-    everyMs: 15_000,
-  });
+  const audit = useRead(async (query) => {
+    const { entries } = await body(api.GET('/v1/audit', { params: { query: { ...query, limit: LIMIT } } }));
+    return entries.toReversed();
+  }, [], { everyMs: 15_000 });
   const action = ({ what, times, refused, by }: Schemas['AuditEntry']) => (
     <>
       <Sentence text={what} />{!!times && times > 1 && ` (${times} times)`}
@@ -57,14 +54,10 @@ function Audit() {
   );
   return (
     <Card title="Audit log" aside={<Command text="scrapctl audit" />}>
-      <Loaded from={audit}>
-        {({ entries }) => (
-          <Table rows={entries.toReversed()} id={(it) => `${it.index}.${it.place}`} empty="The log is empty." columns={[
-            { head: 'Time', class: 'time', cell: (it) => dayAndClock(it.at) },
-            { head: 'Action', class: 'text main', cell: action },
-          ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={audit} id={(it) => `${it.index}.${it.place}`} empty="The log is empty." columns={[
+        { head: 'Time', class: 'time', cell: (it) => dayAndClock(it.at) },
+        { head: 'Action', class: 'text main', cell: action },
+      ]} />
     </Card>
   );
 }

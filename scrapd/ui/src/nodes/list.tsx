@@ -8,8 +8,8 @@ import { cluster, nodes, zoneOf } from '../live/lists';
 import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { State, type Tone } from '../parts/icon';
-import { Card, Check, Head, Loaded, Meter } from '../parts/layout';
-import { Table } from '../parts/table';
+import { Card, Check, Head, Meter } from '../parts/layout';
+import { LoadedTable } from '../parts/table';
 import { Name, Sentence } from '../parts/text';
 import { ago, bytesOf, count, size } from '../text/format';
 
@@ -62,20 +62,16 @@ export function NodesCard() {
   const role = ({ status }: Node) => (status.role === 'data' ? status.raft : `${status.role}, ${status.raft}`);
   return (
     <Card title="Nodes" aside={all.data && isLive.value && `${online} of ${all.data.length} online`}>
-      <Loaded from={all}>
-        {(rows) => (
-          <Table rows={rows} id={(it) => it.metadata.name} empty="" columns={[
-            { head: 'Name', cell: (it) => <Name kind="nodes" name={it.metadata.name} /> },
-            { head: 'State', class: 'text', cell: (it) => <NodeState node={it} /> },
-            { head: 'Zone', class: 'wide text', cell: (it) => <bdi>{zoneOf(it)}</bdi> },
-            { head: 'Role', class: 'wide', cell: role },
-            { head: 'CPU', class: 'wide', cell: cpu },
-            { head: 'Memory reserved', class: 'wide', cell: memory },
-            { head: 'Storage', cell: storage },
-            { head: 'Pool', class: 'wide text', cell: (it) => <Pool pool={it.status.pool} /> },
-          ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={all} id={(it) => it.metadata.name} empty="" columns={[
+        { head: 'Name', cell: (it) => <Name kind="nodes" name={it.metadata.name} /> },
+        { head: 'State', class: 'text', cell: (it) => <NodeState node={it} /> },
+        { head: 'Zone', class: 'wide text', cell: (it) => <bdi>{zoneOf(it)}</bdi> },
+        { head: 'Role', class: 'wide', cell: role },
+        { head: 'CPU', class: 'wide', cell: cpu },
+        { head: 'Memory reserved', class: 'wide', cell: memory },
+        { head: 'Storage', cell: storage },
+        { head: 'Pool', class: 'wide text', cell: (it) => <Pool pool={it.status.pool} /> },
+      ]} />
     </Card>
   );
 }

@@ -1,7 +1,8 @@
 // A table that shows long lists in pages, and fewer columns on a phone.
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
-import { Empty } from './layout';
+import type { Reading } from '../live/resource';
+import { Empty, Loaded } from './layout';
 
 const PAGE_ROWS = 50;
 
@@ -42,4 +43,9 @@ export function Table<T>({ rows, columns, id, empty, pageRows = PAGE_ROWS }: Tab
       )}
     </div>
   );
+}
+
+/** Shows the rows of a read, or why there are none. */
+export function LoadedTable<T>({ from, ...table }: Omit<TableProps<T>, 'rows'> & { from: Reading<T[]> }) {
+  return <Loaded from={from}>{(rows) => <Table rows={rows} {...table} />}</Loaded>;
 }

@@ -9,8 +9,8 @@ import { useRead, useResource } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { ChecksField, NameField, SelectField, TextField } from '../parts/fields';
 import { State } from '../parts/icon';
-import { Card, Check, Loaded } from '../parts/layout';
-import { Table } from '../parts/table';
+import { Card, Check } from '../parts/layout';
+import { LoadedTable } from '../parts/table';
 import { Sentence } from '../parts/text';
 import { linesIn, option, scrapctl } from '../text/command';
 import { ago, count } from '../text/format';
@@ -170,30 +170,28 @@ function Deliveries({ notifier: { spec, status: { error, outbox, delivered } } }
 
 export function Notifiers() {
   const notifiers = useRead((query) => body(api.GET('/v1/notifiers', { params: { query } })), []);
-  const add = <AddNotifier existing={notifiers.data?.map((it) => it.metadata.name) ?? []} />;
+  const all = notifiers.data ?? [];
+  const empty = 'No message is sent when something breaks.';
+  const add = <AddNotifier existing={all.map((it) => it.metadata.name)} />;
   return (
     <Card title="Notifiers" aside={<ActionButton needs="manageNotifiers" dialog={add}>New notifier…</ActionButton>}>
-      <Loaded from={notifiers}>
-        {(all) => (
-          <Table rows={all} id={(it) => it.metadata.name} empty="No message is sent when something breaks." columns={[
-            { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
-            {
-              head: 'Service',
-              class: 'wide text',
-              cell: ({ spec }) => <>{spec.service} <bdi>{spec.to?.join(', ')}</bdi></>,
-            },
-            {
-              head: 'Only',
-              class: 'wide text',
-              cell: ({ spec }) => [spec.severity, ...spec.grains ?? []].filter(Boolean).join(', '),
-            },
-            { head: 'State', class: 'text', cell: (it) => <Deliveries notifier={it} /> },
-            may('manageNotifiers') && {
-              head: 'Actions', class: 'buttons', cell: (it) => <Buttons notifier={it} all={all} />,
-            },
-          ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={notifiers} id={(it) => it.metadata.name} empty={empty} columns={[
+        { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
+        {
+          head: 'Service',
+          class: 'wide text',
+          cell: ({ spec }) => <>{spec.service} <bdi>{spec.to?.join(', ')}</bdi></>,
+        },
+        {
+          head: 'Only',
+          class: 'wide text',
+          cell: ({ spec }) => [spec.severity, ...spec.grains ?? []].filter(Boolean).join(', '),
+        },
+        { head: 'State', class: 'text', cell: (it) => <Deliveries notifier={it} /> },
+        may('manageNotifiers') && {
+          head: 'Actions', class: 'buttons', cell: (it) => <Buttons notifier={it} all={all} />,
+        },
+      ]} />
     </Card>
   );
 }

@@ -7,8 +7,8 @@ import { may } from '../api/roles';
 import { ManifestEditor } from '../create/editor';
 import type { Reading } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
-import { Card, Loaded } from '../parts/layout';
-import { type Column, Table } from '../parts/table';
+import { Card } from '../parts/layout';
+import { type Column, LoadedTable } from '../parts/table';
 import { scrapctl } from '../text/command';
 import { capital } from '../text/format';
 import { manifestOf, type ObjectView } from '../text/manifest';
@@ -74,14 +74,10 @@ export function Objects<T extends ObjectView>(props: Props<T>) {
   );
   return (
     <Card title={capital(plural)} aside={<>{aside}{create}</>}>
-      <Loaded from={from}>
-        {(rows) => (
-          <Table rows={rows} id={(it) => it.metadata.name} empty={`There are no ${plural}.`}
-            columns={[
-              { head: 'Name', cell: link }, ...columns, { head: 'Actions', class: 'buttons', cell: actions },
-            ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={from} id={(it) => it.metadata.name} empty={`There are no ${plural}.`}
+        columns={[
+          { head: 'Name', cell: link }, ...columns, { head: 'Actions', class: 'buttons', cell: actions },
+        ]} />
       {remark && !!from.data?.length && <p class="remark">{remark}</p>}
     </Card>
   );

@@ -9,8 +9,8 @@ import { networks, policies, templates, targets } from '../live/lists';
 import { useResource } from '../live/resource';
 import { useAttempt } from '../parts/attempt';
 import { ActionButton } from '../parts/dialog';
-import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
-import { Table } from '../parts/table';
+import { Card, Facts, Head, Tabs } from '../parts/layout';
+import { LoadedTable } from '../parts/table';
 import { LabelList, ProblemNote } from '../parts/text';
 import { count, size } from '../text/format';
 import { Devices } from './devices';
@@ -84,17 +84,13 @@ function Templates() {
   const empty = <>There are no templates. <code>scrapctl template import</code> adds one.</>;
   return (
     <Card title="Templates">
-      <Loaded from={useResource(templates)}>
-        {(rows) => (
-          <Table rows={rows} id={(it) => it.metadata.name} empty={empty} columns={[
-            { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
-            { head: 'Description', class: 'wide text', cell: ({ status }) => <bdi>{status.description}</bdi> },
-            { head: 'System', class: 'text', cell: ({ status }) => `${status.os} on ${status.arch}` },
-            { head: 'Size', class: 'wide num', cell: ({ status }) => size(status.size) },
-            { head: 'Used by', cell: ({ status }) => count(status.grains.length, 'grain') },
-          ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={useResource(templates)} id={(it) => it.metadata.name} empty={empty} columns={[
+        { head: 'Name', cell: (it) => <span class="name">{it.metadata.name}</span> },
+        { head: 'Description', class: 'wide text', cell: ({ status }) => <bdi>{status.description}</bdi> },
+        { head: 'System', class: 'text', cell: ({ status }) => `${status.os} on ${status.arch}` },
+        { head: 'Size', class: 'wide num', cell: ({ status }) => size(status.size) },
+        { head: 'Used by', cell: ({ status }) => count(status.grains.length, 'grain') },
+      ]} />
     </Card>
   );
 }

@@ -5,8 +5,8 @@ import { api, body, named, putSecret } from '../api/client';
 import { useRead } from '../live/resource';
 import { ActionButton } from '../parts/dialog';
 import { NameField, TextField } from '../parts/fields';
-import { Card, Loaded } from '../parts/layout';
-import { Table } from '../parts/table';
+import { Card } from '../parts/layout';
+import { LoadedTable } from '../parts/table';
 import { scrapctl } from '../text/command';
 import { ago } from '../text/format';
 
@@ -47,20 +47,16 @@ export function Secrets() {
   }, [], { everyMs: 30_000 });
   return (
     <Card title="Secrets" aside={<ActionButton needs="manageSecrets" dialog={<SetSecret />}>New secret…</ActionButton>}>
-      <Loaded from={secrets}>
-        {(rows) => (
-          <Table rows={rows} id={(it) => it.name} empty="There are no secrets." columns={[
-            { head: 'Name', cell: (it) => <span class="name" title={it.name}>{it.name}</span> },
-            {
-              head: 'Set',
-              class: 'wide text',
-              cell: (it) => <>{ago(it.set)} <span class="dim">by <bdi>{it.by}</bdi></span></>,
-            },
-            { head: 'Used by', class: 'wide text', cell: (it) => it.grains.join(', ') || 'no grain' },
-            { head: 'Actions', class: 'buttons', cell: (it) => <Buttons name={it.name} /> },
-          ]} />
-        )}
-      </Loaded>
+      <LoadedTable from={secrets} id={(it) => it.name} empty="There are no secrets." columns={[
+        { head: 'Name', cell: (it) => <span class="name" title={it.name}>{it.name}</span> },
+        {
+          head: 'Set',
+          class: 'wide text',
+          cell: (it) => <>{ago(it.set)} <span class="dim">by <bdi>{it.by}</bdi></span></>,
+        },
+        { head: 'Used by', class: 'wide text', cell: (it) => it.grains.join(', ') || 'no grain' },
+        { head: 'Actions', class: 'buttons', cell: (it) => <Buttons name={it.name} /> },
+      ]} />
     </Card>
   );
 }
