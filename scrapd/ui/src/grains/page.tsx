@@ -13,8 +13,8 @@ import { isLive } from '../live/connection';
 import { volumes } from '../live/lists';
 import { useRead, useResource } from '../live/resource';
 import { ActionButton, openDialog } from '../parts/dialog';
-import { Badge, Mark } from '../parts/icon';
-import { Head, Loaded, Tabs } from '../parts/layout';
+import { Badge } from '../parts/icon';
+import { Head, Loaded, Note, Tabs } from '../parts/layout';
 import { LabelList, Name, Names, Sentence } from '../parts/text';
 import { NameButton } from '../proxy/name-form';
 import { SourceTab } from '../source/tab';
@@ -99,33 +99,28 @@ function Notes({ grain }: { grain: Grain }) {
   return (
     <>
       {reason && (
-        <div class="note warn">
-          <Mark tone="warn" />
-          <div><b><Sentence text={reason} /></b>{waiting?.hint && <p><Hint text={waiting.hint} /></p>}</div>
-        </div>
+        <Note tone="warn">
+          <b><Sentence text={reason} /></b>{waiting?.hint && <p><Hint text={waiting.hint} /></p>}
+        </Note>
       )}
       {spec.app?.incoming && !isMember() && (
-        <div class="note warn">
-          <Mark tone="warn" />
-          <div>
-            <b>Its services wait for their data.</b>
-            <p>
-              Unless <code>scrapctl {spec.app.incoming.dockerHost ? 'import' : 'apply'}</code> still runs, repeat it.
-            </p>
-          </div>
-        </div>
+        <Note tone="warn">
+          <b>Its services wait for their data.</b>
+          <p>
+            Unless <code>scrapctl {spec.app.incoming.dockerHost ? 'import' : 'apply'}</code> still runs, repeat it.
+          </p>
+        </Note>
       )}
       {updates?.undone && (
-        <div class="note warn">
-          <Mark tone="warn" />
-          <div><b>An update was undone {ago(updates.undone.at)}.</b><p><Sentence text={updates.undone.why} /></p></div>
-        </div>
+        <Note tone="warn">
+          <b>An update was undone {ago(updates.undone.at)}.</b><p><Sentence text={updates.undone.why} /></p>
+        </Note>
       )}
       {operation && may('readEvents') && (
-        <div class="note">
-          <Mark tone="plan" /><div><b>An operation is in progress.</b></div>
-          <button type="button" class="btn small" onClick={() => show(operation)}>Show progress</button>
-        </div>
+        <Note tone="plan"
+          button={<button type="button" class="btn small" onClick={() => show(operation)}>Show progress</button>}>
+          <b>An operation is in progress.</b>
+        </Note>
       )}
     </>
   );

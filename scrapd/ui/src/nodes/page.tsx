@@ -10,8 +10,8 @@ import { grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { UsageCharts } from '../parts/charts';
 import { ActionButton } from '../parts/dialog';
-import { Badge, Mark, State } from '../parts/icon';
-import { Card, Facts, Head, Loaded, Tabs } from '../parts/layout';
+import { Badge, State } from '../parts/icon';
+import { Card, Facts, Head, Loaded, Note, Tabs } from '../parts/layout';
 import { Table } from '../parts/table';
 import { LabelList, Names, Sentence } from '../parts/text';
 import { ago, count, size, span } from '../text/format';
@@ -135,7 +135,7 @@ function Content({ node }: { node: Node }) {
         <Actions node={node} />
       </Head>
       {[status.state === 'fenced' && FENCED, status.runtime, ...(status.network ?? [])].map((text) => text && (
-        <div key={text} class="note warn"><Mark tone="warn" /><div><b><Sentence text={text} /></b></div></div>
+        <Note key={text} tone="warn"><b><Sentence text={text} /></b></Note>
       ))}
       <Tabs base={`/ui/nodes/${name}`} label="Node" tabs={[
         { id: '', title: 'Summary', content: () => <Summary node={node} /> },

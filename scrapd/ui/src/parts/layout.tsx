@@ -69,6 +69,12 @@ export function Check({ tone, title, children }: Parent & { tone: Tone; title: C
   return <li><Mark tone={tone} label={label} /><div><b>{title}</b>{children && <p>{children}</p>}</div></li>;
 }
 
+/** A message in a box of its own. Only a warning and a problem have a coloured box. */
+export function Note({ tone, button, children }: Parent & { tone: Tone; button?: ComponentChildren }) {
+  const kind = tone === 'warn' || tone === 'bad' ? `note ${tone}` : 'note';
+  return <div class={kind}><Mark tone={tone} /><div>{children}</div>{button}</div>;
+}
+
 export function Facts({ facts }: { facts: [string, ComponentChildren][] }) {
   const known = facts.filter(([, value]) => value);
   return <dl class="facts">{known.map(([name, value]) => <div key={name}><dt>{name}</dt><dd>{value}</dd></div>)}</dl>;

@@ -8,7 +8,8 @@ import { connection, info, isLive, watchCluster } from '../live/connection';
 import { cluster, grains, nodes, volumes } from '../live/lists';
 import { useResource } from '../live/resource';
 import { closeDialog, DialogHost, openDialog } from '../parts/dialog';
-import { Icon, Logo, Mark } from '../parts/icon';
+import { Icon, Logo } from '../parts/icon';
+import { Note } from '../parts/layout';
 import { Sentence } from '../parts/text';
 import { age, dayAndClock } from '../text/format';
 import { Jump } from './jump';
@@ -71,22 +72,19 @@ function Outdated() {
   const node = info.value ? `Node ${info.value.node}` : 'The node';
   const fault = kind === 'no-leader' ? 'has no contact with a leader' : 'does not respond';
   return (
-    <div class="note bad">
-      <Mark tone="bad" />
-      <div>
-        <b role="alert">
-          {isMember() ? 'Some of the machines that run your applications cannot be reached.' : `${node} ${fault}.`}
-        </b>
-        <p>
-          This is the last known state
-          {stateAt === undefined
-            ? '. Its age is unknown'
-            : ` of ${dayAndClock(stateAt)}, which is ${age(stateAt)} old`}.
-          {kind === 'no-leader' && !isMember() ? WITHOUT_MAJORITY : ' The page keeps trying.'}
-        </p>
-        {kind === 'unreachable' ? <OtherNodes /> : !isMember() && <MissingNodes />}
-      </div>
-    </div>
+    <Note tone="bad">
+      <b role="alert">
+        {isMember() ? 'Some of the machines that run your applications cannot be reached.' : `${node} ${fault}.`}
+      </b>
+      <p>
+        This is the last known state
+        {stateAt === undefined
+          ? '. Its age is unknown'
+          : ` of ${dayAndClock(stateAt)}, which is ${age(stateAt)} old`}.
+        {kind === 'no-leader' && !isMember() ? WITHOUT_MAJORITY : ' The page keeps trying.'}
+      </p>
+      {kind === 'unreachable' ? <OtherNodes /> : !isMember() && <MissingNodes />}
+    </Note>
   );
 }
 

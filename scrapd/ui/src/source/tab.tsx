@@ -1,6 +1,5 @@
 // The tab that edits an application as it was written: its compose files, bound files and variables.
 import { useSignal } from '@preact/signals';
-import type { ComponentChildren } from 'preact';
 import { hasSucceeded } from '../actions/progress';
 import { problemOf, type ShownProblem } from '../api/client';
 import type { Grain, Source } from '../api/types';
@@ -8,8 +7,7 @@ import { FurtherFile, problemIn, SourceText } from '../create/editor';
 import { isLive } from '../live/connection';
 import { refreshAll, useRead } from '../live/resource';
 import { SelectField } from '../parts/fields';
-import { Mark, type Tone } from '../parts/icon';
-import { Card, Check, Loaded } from '../parts/layout';
+import { Card, Check, Loaded, Note } from '../parts/layout';
 import { ProblemNote, Sentence } from '../parts/text';
 import { ago } from '../text/format';
 import {
@@ -24,10 +22,6 @@ const ROLES = { compose: 'Compose file', variables: 'Variables', bound: 'Bound f
 
 interface FilesProps extends EditProps {
   problemOfFile: (path: string) => ShownProblem | undefined;
-}
-
-function Note({ tone, children }: { tone: Tone; children: ComponentChildren }) {
-  return <div class={`note ${tone === 'warn' ? tone : ''}`}><Mark tone={tone} /><div>{children}</div></div>;
 }
 
 function Notes({ grain, source, draft }: { grain: Grain; source: Source; draft: Draft }) {
