@@ -2,6 +2,7 @@
 import { type Signal, useSignal } from '@preact/signals';
 import { body, problemOf, type ShownProblem, slowApi } from '../api/client';
 import type { Schemas } from '../api/types';
+import { useAttempt } from '../parts/attempt';
 import { onSubmit, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { Table } from '../parts/table';
@@ -18,13 +19,8 @@ interface SearchProps {
 }
 
 export function CatalogueSearch({ name, hasDraft, onChosen }: SearchProps) {
-  const [words, owner, isBusy] = [useSignal(''), useSignal(''), useSignal(false)];
-  const [found, problem] = [useSignal<Schemas['CatalogueView']>(), useSignal<ShownProblem>()];
-  const run = async (work: Promise<unknown>) => {
-    isBusy.value = true;
-    problem.value = await work.then(() => undefined, problemOf);
-    isBusy.value = false;
-  };
+  const [words, owner, found] = [useSignal(''), useSignal(''), useSignal<Schemas['CatalogueView']>()];
+  const { run, isBusy, problem } = useAttempt();
   const search = async () => {
     found.value = await body(slowApi.GET('/v1/catalogue', { params: { query: { search: words.value } } }));
   };
@@ -35,7 +31,7 @@ export function CatalogueSearch({ name, hasDraft, onChosen }: SearchProps) {
   const title = ({ id, link }: Schemas['CatalogueEntry']) =>
     link ? <a class="link" href={link} target="_blank" rel="noreferrer">{id}</a> : id;
   const button = ({ id }: Schemas['CatalogueEntry']) => (
-    <button type="button" class="btn small" disabled={isBusy.value} onClick={() => void run(choose(id))}>
+    <button type="button" class="btn small" disabled={isBusy} onClick={() => void run(choose(id))}>
       {hasDraft ? 'Replace files' : 'Use'}
     </button>
   );
@@ -44,7 +40,7 @@ export function CatalogueSearch({ name, hasDraft, onChosen }: SearchProps) {
       <form class="fields" onSubmit={onSubmit(() => run(search()))}>
         <div class="lookup">
           <TextField label="Application" value={words} placeholder="Such as photo backup" />
-          <button class="btn" disabled={isBusy.value}>Search</button>
+          <button class="btn" disabled={isBusy}>Search</button>
         </div>
         {found.value && (
           <>
@@ -56,7 +52,7 @@ export function CatalogueSearch({ name, hasDraft, onChosen }: SearchProps) {
           </>
         )}
       </form>
-      {problem.value && <div key={problem.value.detail} ref={reveal}><ProblemNote problem={problem.value} /></div>}
+      {problem && <div key={problem.detail} ref={reveal}><ProblemNote problem={problem} /></div>}
       {found.value && (
         <Table rows={found.value.entries} id={(it) => it.id} pageRows={8} empty="No entry contains these words."
           columns={[

@@ -1,11 +1,10 @@
 // The form for a compose file, with its `.env` and the other files that it reads.
 import { signal } from '@preact/signals';
 import { useLocation } from 'preact-iso';
-import { useState } from 'preact/hooks';
-import { problemOf, type ShownProblem } from '../api/client';
 import { isLive } from '../live/connection';
 import { policies } from '../live/lists';
 import { useResource } from '../live/resource';
+import { useAttempt } from '../parts/attempt';
 import { NameField, onSubmit, SelectField, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { scrapctl } from '../text/command';
@@ -74,7 +73,7 @@ export function ComposeForm() {
 function FilesForm() {
   const { route } = useLocation();
   const texts = draft.value;
-  const [problem, setProblem] = useState<ShownProblem>();
+  const { run, problem } = useAttempt();
   const setText = (path: string, text: string) => (draft.value = new Map(texts).set(path, text));
   const others = [...texts.keys()].filter((it) => it !== MAIN);
   const problemOfFile = (path: string) => problemIn(path === MAIN ? undefined : path, others, problem);
@@ -87,7 +86,7 @@ function FilesForm() {
       fill();
       route(`/ui/grains/${grain ?? ''}`);
     };
-    return review(source, command, applied).then(() => undefined, problemOf).then(setProblem);
+    return run(review(source, command, applied));
   };
   return (
     <form class="stack" onSubmit={onSubmit(submit)}>

@@ -2,8 +2,9 @@
 import { useSignal } from '@preact/signals';
 import type { ComponentChildren } from 'preact';
 import { useRef, useState } from 'preact/hooks';
-import { problemOf, type ShownProblem } from '../api/client';
+import type { ShownProblem } from '../api/client';
 import { isLive } from '../live/connection';
+import { useAttempt } from '../parts/attempt';
 import { onSubmit, TextField } from '../parts/fields';
 import { Card } from '../parts/layout';
 import { CopyButton, ProblemNote, Sentence } from '../parts/text';
@@ -92,11 +93,11 @@ interface EditorProps {
 
 export function ManifestEditor({ title, text, canEdit, aside, complete, onApplied }: EditorProps) {
   const [draft, setDraft] = useState<{ text: string; base: string }>();
-  const [problem, setProblem] = useState<ShownProblem>();
+  const { run, clear, problem } = useAttempt();
   const shown = draft?.text ?? text;
   const reset = () => {
     setDraft(undefined);
-    setProblem(undefined);
+    clear();
   };
   const applied = (grain?: string) => {
     reset();
@@ -106,11 +107,10 @@ export function ManifestEditor({ title, text, canEdit, aside, complete, onApplie
     const whole = complete ? await complete(shown) : shown;
     await review({ text: whole }, applyCommand(whole), applied);
   };
-  const submit = () => openReview().then(() => undefined, problemOf).then(setProblem);
   const onInput = (typed: string) => setDraft({ text: typed, base: draft?.base ?? text });
   return (
     <Card title={title} aside={<>{aside}<CopyButton text={shown} label="Copy the manifest" /></>}>
-      <form onSubmit={onSubmit(submit)}>
+      <form onSubmit={onSubmit(() => run(openReview()))}>
         <SourceText label="Manifest in YAML" text={shown} problem={problem} onInput={canEdit ? onInput : undefined} />
         {draft && draft.base !== text && (
           <p class="remark warn" role="status">Another client has changed this object since you began.</p>

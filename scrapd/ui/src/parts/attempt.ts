@@ -4,9 +4,17 @@ import { problemOf, type ShownProblem } from '../api/client';
 
 export function useAttempt() {
   const [isBusy, problem] = [useSignal(false), useSignal<ShownProblem>()];
-  const start = (work: Promise<unknown>) => {
-    [isBusy.value, problem.value] = [true, undefined];
-    void work.catch((error: unknown) => (problem.value = problemOf(error))).finally(() => (isBusy.value = false));
+  const clear = () => (problem.value = undefined);
+  /** Keeps the previous problem until `work` has ended, and returns the new one. */
+  const run = async (work: Promise<unknown>) => {
+    isBusy.value = true;
+    problem.value = await work.then(() => undefined, problemOf);
+    isBusy.value = false;
+    return problem.value;
   };
-  return { start, isBusy: isBusy.value, problem: problem.value };
+  const start = (work: Promise<unknown>) => {
+    clear();
+    void run(work);
+  };
+  return { start, run, clear, isBusy: isBusy.value, problem: problem.value };
 }

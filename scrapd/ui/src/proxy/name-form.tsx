@@ -1,7 +1,7 @@
 // The form that gives an existing grain a host name, or changes or removes one.
 import { useSignal } from '@preact/signals';
 import { useLayoutEffect } from 'preact/hooks';
-import { api, ApiError, body, named, problemOf, type ShownProblem } from '../api/client';
+import { api, ApiError, body, named } from '../api/client';
 import { may } from '../api/roles';
 import type { Grain, GrainManifest, Source } from '../api/types';
 import { type Review, reviewPrepared } from '../create/apply';
@@ -10,6 +10,7 @@ import { isWebPort } from '../grains/links';
 import { isVolume } from '../grains/status';
 import { grains } from '../live/lists';
 import { useResource } from '../live/resource';
+import { useAttempt } from '../parts/attempt';
 import { ActionButton, closeDialog, DialogTitle } from '../parts/dialog';
 import { CheckField, onSubmit, SelectField, TextField } from '../parts/fields';
 import { Check, Loaded } from '../parts/layout';
@@ -79,17 +80,13 @@ function Fields({ grain, proxy, old }: { grain: Grain; proxy?: Grain; old?: Host
   const suggestion = domain && namesOf(grain.spec).length === 0 ? `${name}.${domain}` : '';
   const [host, service] = [useSignal(old?.host ?? suggestion), useSignal(first)];
   const [port, isPublic] = [useSignal(''), useSignal(old?.public ?? false)];
-  const [problem, isBusy] = [useSignal<ShownProblem>(), useSignal(false)];
+  const { run, isBusy, problem } = useAttempt();
   // An ordinary effect runs a frame later, and could replace a port that was typed meanwhile.
   useLayoutEffect(() => service.subscribe((chosen) => {
     const kept = chosen === first ? old?.port : undefined;
     port.value = `${kept ?? likelyPort(portsIn(chosen)) ?? ''}`;
   }), []);
-  const review = async (next?: HostName) => {
-    isBusy.value = true;
-    problem.value = await reviewName(name, proxy, old, next).then(() => undefined, problemOf);
-    isBusy.value = false;
-  };
+  const review = (next?: HostName) => run(reviewName(name, proxy, old, next));
   const submit = () => review({
     ...(old ?? { tls: acme || certificates.length > 0 ? undefined : false }),
     host: host.value.trim().toLowerCase(), service: service.value || undefined, port: Number(port.value),
@@ -97,7 +94,7 @@ function Fields({ grain, proxy, old }: { grain: Grain; proxy?: Grain; old?: Host
   });
   return (
     <form onSubmit={onSubmit(submit)}>
-      <fieldset class="fields" disabled={isBusy.value}>
+      <fieldset class="fields" disabled={isBusy}>
         <TextField label="Host name" value={host} required pattern={` *${HOST} *`}
           help={`Such as ${name}.${domain ?? 'example.org'}. Some applications also need it in a variable`} />
         <div class="row">
@@ -107,15 +104,15 @@ function Fields({ grain, proxy, old }: { grain: Grain; proxy?: Grain; old?: Host
         </div>
         <CheckField label={PUBLIC_LABEL} value={isPublic} />
       </fieldset>
-      {problem.value && <ProblemNote problem={problem.value} />}
+      {problem && <ProblemNote problem={problem} />}
       <footer>
         <button type="button" class="btn" onClick={closeDialog}>Cancel</button>
         {old && (
-          <button type="button" class="btn" disabled={isBusy.value} onClick={() => void review()}>
+          <button type="button" class="btn" disabled={isBusy} onClick={() => void review()}>
             Remove the name…
           </button>
         )}
-        <button class="btn main" disabled={isBusy.value}>Review…</button>
+        <button class="btn main" disabled={isBusy}>Review…</button>
       </footer>
     </form>
   );

@@ -1,11 +1,12 @@
 // The tab that edits an application as it was written: its compose files, bound files and variables.
 import { useSignal } from '@preact/signals';
 import { hasSucceeded } from '../actions/progress';
-import { problemOf, type ShownProblem } from '../api/client';
+import type { ShownProblem } from '../api/client';
 import type { Grain, Source } from '../api/types';
 import { FurtherFile, problemIn, SourceText } from '../create/editor';
 import { isLive } from '../live/connection';
 import { refreshAll, useRead } from '../live/resource';
+import { useAttempt } from '../parts/attempt';
 import { SelectField } from '../parts/fields';
 import { Card, Check, Loaded, Note } from '../parts/layout';
 import { ProblemNote, Sentence } from '../parts/text';
@@ -127,15 +128,13 @@ function reviewUndo(grain: Grain, source: Source): Promise<void> {
 
 function Editor({ grain, source }: { grain: Grain; source: Source }) {
   const id = grain.metadata.id ?? '';
-  const [draft, problem, isBusy] = [draftOf(id), useSignal<ShownProblem>(), useSignal(false)];
+  const [draft, attempt] = [draftOf(id), useAttempt()];
   const edit = editOf(withTyped(draft), source);
   const isEdited = !isEmpty(draft);
   const run = async (work: Promise<void>) => {
-    isBusy.value = true;
-    problem.value = await work.then(() => undefined, problemOf);
-    isBusy.value = false;
-    if (problem.value) revealProblem();
-    if (problem.value?.status === 409) refreshAll();
+    const problem = await attempt.run(work);
+    if (problem) revealProblem();
+    if (problem?.status === 409) refreshAll();
   };
   const review = async () => {
     if (withTyped(draft).typed.value) throw new Error('the new variable has a value, but no name');
@@ -146,7 +145,7 @@ function Editor({ grain, source }: { grain: Grain; source: Source }) {
   };
   const discard = () => {
     setDraft(id);
-    problem.value = undefined;
+    attempt.clear();
   };
 
   const isStored = (path: string) => source.files.some((it) => it.path === path);
@@ -154,12 +153,13 @@ function Editor({ grain, source }: { grain: Grain; source: Source }) {
   const withFields = [...pathsOf(source, 'compose'), ...draft.files.keys()]
     .filter((it) => draft.files.get(it) !== null);
   const props: FilesProps = {
-    source, draft, onChange: (it) => setDraft(id, it), problemOfFile: (it) => problemIn(it, withFields, problem.value),
+    source, draft, onChange: (it) => setDraft(id, it),
+    problemOfFile: (it) => problemIn(it, withFields, attempt.problem),
   };
-  const otherProblem = problemIn(undefined, withFields, problem.value);
+  const otherProblem = problemIn(undefined, withFields, attempt.problem);
   const addFile = (path: string) =>
     !isStored(path) && !added.includes(path) && setDraft(id, withFile(draft, source, path, ''));
-  const isDisabled = isBusy.value || !isLive.value;
+  const isDisabled = attempt.isBusy || !isLive.value;
   return (
     <>
       <Notes grain={grain} source={source} draft={draft} />
