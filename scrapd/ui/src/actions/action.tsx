@@ -3,7 +3,7 @@ import type { ComponentChildren } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { useLocation } from 'preact-iso';
 import { problemOf, type ShownProblem } from '../api/client';
-import type { DryRun, Operation } from '../api/types';
+import type { DryRun, Operation, Schemas } from '../api/types';
 import { type Reading, refreshAll, useRead } from '../live/resource';
 import { closeDialog, DialogTitle } from '../parts/dialog';
 import { onSubmit } from '../parts/fields';
@@ -18,6 +18,9 @@ export interface Outcome {
   operations?: string[];
   content?: ComponentChildren;
 }
+
+/** Shows the progress of a request in its dialog. */
+export type Report = (progress: string) => void;
 
 /** A short answer and its explanation. */
 type Effect = [string, string];
@@ -35,7 +38,7 @@ interface ActionProps {
   isPlanCostly?: boolean;
   /** The downtime and the loss, unless the plan states them. */
   effects?: { downtime: Effect; loss: Effect };
-  run: (report: (progress: string) => void) => Promise<Outcome | undefined>;
+  run: (report: Report) => Promise<Outcome | undefined>;
   /** The path that the page opens behind the dialog when `run` has succeeded. */
   leadsTo?: string;
   children?: ComponentChildren;
@@ -54,6 +57,12 @@ export async function finished(call: Promise<unknown>): Promise<undefined> {
 
 export function done(text: ComponentChildren): Outcome {
   return { content: <ul class="checks"><Check tone="ok" title={text} /></ul> };
+}
+
+/** Returns the outcome of applied manifests. Without operations, it shows `text`. */
+export function outcomeOf({ items }: Schemas['ApplyView'], text = 'Applied'): Outcome {
+  const operations = items.flatMap((it) => it.operation ?? []);
+  return operations.length > 0 ? { operations } : done(text);
 }
 
 function effectAnswers({ downtime, loss }: NonNullable<ActionProps['effects']>, plan?: DryRun): Answer[] {

@@ -6,7 +6,7 @@ import type { Backup, BackupSeries, BackupStatus } from '../api/types';
 import { CheckField, isName, NameField } from '../parts/fields';
 import { option, scrapctl } from '../text/command';
 import { count, dayAndClock } from '../text/format';
-import { Action, done, finished, started } from './action';
+import { Action, done, finished, type Report, started } from './action';
 
 const POLL_MS = 1000;
 const STOP_AND_START: [string, string] = ['A stop and a start', 'It is stopped while its data changes'];
@@ -58,7 +58,7 @@ export function RemoveSnapshot({ grain, snapshot }: SnapshotProps) {
 export function BackUp({ grain, test = false }: { grain?: string; test?: boolean }) {
   const keyOf = (it: BackupSeries) => `${it.id ?? it.status.grain} ${it.status.target}`;
   const failureOf = (it: BackupStatus) => (test ? it.testFailure : it.failure);
-  const run = async (report: (text: string) => void) => {
+  const run = async (report: Report) => {
     const requested = await body(api.POST('/v1/backups', { body: { grains: grain ? [grain] : [], test } }));
     const attempts = new Map(requested.map((it) => [keyOf(it), failureOf(it.status)?.attempts ?? 0]));
     const hasFailed = (it: BackupSeries) => (failureOf(it.status)?.attempts ?? 0) > (attempts.get(keyOf(it)) ?? 0);

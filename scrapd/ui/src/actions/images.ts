@@ -3,9 +3,9 @@ import { api, ApiError, body, slowApi } from '../api/client';
 import { eventsOf } from '../api/streams';
 import type { Node, Schemas } from '../api/types';
 import { bytesOf, size } from '../text/format';
+import type { Report } from './action';
 
 type App = Schemas['App'];
-type Report = (progress: string) => void;
 
 /** Returns the architectures of the nodes that run containers, the most frequent one first. */
 export function architecturesOf(nodes: Node[]): string[] {

@@ -1,6 +1,6 @@
 // Follows an operation until it ends.
 import { useEffect, useState } from 'preact/hooks';
-import { api, body, problemOf, type ShownProblem } from '../api/client';
+import { api, body, isTemporary, problemOf, type ShownProblem } from '../api/client';
 import { may } from '../api/roles';
 import { pause, repeat } from '../api/streams';
 import type { Operation, Schemas } from '../api/types';
@@ -124,10 +124,6 @@ export async function hasSucceeded({ items }: Schemas['ApplyView']): Promise<boo
     if (state !== 'succeeded') return false;
   }
   return true;
-}
-
-function isTemporary({ status }: ShownProblem): boolean {
-  return status === 0 || status >= 500;
 }
 
 export function OperationDialog({ id, title }: { id: string; title: string }) {

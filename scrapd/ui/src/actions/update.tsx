@@ -7,7 +7,7 @@ import { SelectField } from '../parts/fields';
 import { Loaded } from '../parts/layout';
 import { Sentence } from '../parts/text';
 import { option, scrapctl } from '../text/command';
-import { Action, done, type Outcome } from './action';
+import { Action, type Outcome, outcomeOf, type Report } from './action';
 import { pinImages } from './images';
 
 interface Offer {
@@ -21,7 +21,7 @@ function offersOf({ service, image, newDigest, newerTags }: Schemas['NewerImages
   return [...(newDigest ? [{ service, image }] : []), ...newerTags.map((tag) => ({ service, image, tag }))];
 }
 
-async function update(name: string, offer: Offer, report: (progress: string) => void): Promise<Outcome> {
+async function update(name: string, offer: Offer, report: Report): Promise<Outcome> {
   const read = () => body(api.GET('/v1/grains/{name}', named(name)));
   const { app } = (await read()).spec;
   const old = app?.services[offer.service]?.image;
@@ -35,12 +35,11 @@ async function update(name: string, offer: Offer, report: (progress: string) => 
   const { metadata: { labels, annotations, modifyIndex }, spec } = await read();
   const present = spec.app ?? app;
   const updated = { ...spec, app: { ...present, services: { ...present.services, ...pinned.services } } };
-  const { items } = await body(api.POST('/v1/apply', {
+  const applied = await body(api.POST('/v1/apply', {
     params: { query: { checkIndex: modifyIndex } },
     body: [{ apiVersion: 'scrap/v1', kind: 'Grain', metadata: { name, labels, annotations }, spec: updated }],
   }));
-  const operations = items.flatMap((it) => it.operation ?? []);
-  return operations.length > 0 ? { operations } : done(`The manifest of ${name} names the image`);
+  return outcomeOf(applied, `The manifest of ${name} names the image`);
 }
 
 export function Update({ name }: { name: string }) {

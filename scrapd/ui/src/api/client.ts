@@ -23,6 +23,14 @@ export function problemOf(error: unknown): ShownProblem {
   return { status: 0, detail: error instanceof Error ? error.message : String(error) };
 }
 
+export function acceptNotFound(error: unknown): void {
+  if (problemOf(error).code !== 'not-found') throw error;
+}
+
+export function isTemporary({ status }: ShownProblem): boolean {
+  return status === 0 || status >= 500;
+}
+
 /** Sends a request, and returns a successful response. */
 export async function send(request: Request, limitMs?: number): Promise<Response> {
   const signal = limitMs ? AbortSignal.any([request.signal, AbortSignal.timeout(limitMs)]) : request.signal;

@@ -1,7 +1,7 @@
 // Lists the files of a snapshot, a backup or an orphan. Downloads them, or puts them back into their grain.
 import { Fragment } from 'preact';
 import { useLocation } from 'preact-iso';
-import { Action, done } from '../actions/action';
+import { Action, done, type Report } from '../actions/action';
 import { api, ApiError, body, named, send, withQuery } from '../api/client';
 import { pause } from '../api/streams';
 import type { Grain, Schemas } from '../api/types';
@@ -55,7 +55,7 @@ function putBackCommand(entry: EntryProps): string {
 
 function PutBack(entry: EntryProps) {
   const { source, folder, file } = entry;
-  const run = async (report: (text: string) => void) => {
+  const run = async (report: Report) => {
     report('Reading it');
     // An archive keeps the owner and the other attributes of a single file.
     const headers = { accept: 'application/vnd.scrap.file+tar, application/x-tar' };

@@ -1,7 +1,7 @@
 // The form for a backup target. It creates the same objects as `scrapctl target create`.
 import { useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { Action, type Outcome } from '../actions/action';
+import { Action, type Outcome, type Report } from '../actions/action';
 import { api, ApiError, body, named, newSecretName, problemOf, putSecret } from '../api/client';
 import { pause } from '../api/streams';
 import type { Schemas, Target } from '../api/types';
@@ -11,8 +11,6 @@ import { CheckField, NameField, Segments, SelectField, TextField } from '../part
 import { Check } from '../parts/layout';
 import { Secret } from '../parts/text';
 import { inSequence, option, scrapctl } from '../text/command';
-
-type Report = (progress: string) => void;
 
 const POLL_MS = 500;
 export const KEEP_THE_KEY =

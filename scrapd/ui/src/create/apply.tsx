@@ -1,8 +1,8 @@
 // Shows what manifests would change, and applies them.
 import type { ComponentChildren } from 'preact';
-import { Action, done, type Outcome } from '../actions/action';
+import { Action, outcomeOf, type Report } from '../actions/action';
 import { pinImages, withArchitecture } from '../actions/images';
-import { api, ApiError, body, named, problemOf, putSecret, send, withQuery } from '../api/client';
+import { api, ApiError, body, isTemporary, named, problemOf, putSecret, send, withQuery } from '../api/client';
 import type { GrainManifest, Schemas } from '../api/types';
 import { openDialog } from '../parts/dialog';
 import { Check } from '../parts/layout';
@@ -30,11 +30,6 @@ async function withApps(manifests: object[], complete: (app: App) => Promise<App
   const completed = structuredClone(manifests);
   for (const app of completed.map(appOf)) if (app) Object.assign(app, await complete(app));
   return completed;
-}
-
-export function outcomeOf({ items }: ApplyView): Outcome {
-  const operations = items.flatMap((it) => it.operation ?? []);
-  return operations.length > 0 ? { operations } : done('Applied');
 }
 
 function Changes({ changes }: { changes: Schemas['FieldChange'][] }) {
@@ -105,7 +100,7 @@ export async function reviewPrepared({ manifests, notices }: Schemas['PreparedVi
   const isNew = (it: GrainManifest) =>
     preview.items.some((item) => item.action === 'created' && item.name === it.metadata.name && appOf(it));
   const lacks = await Promise.all((planned as GrainManifest[]).filter(isNew).map(lackOfRoom));
-  const run = async (report: (progress: string) => void) => {
+  const run = async (report: Report) => {
     const pinned = text ?? (await withApps(manifests, (app) => pinImages(app, report)));
     await review.before?.();
     const applied = await apply(pinned, { checkIndex: preview.index });
@@ -151,12 +146,11 @@ export async function review(files: Schemas['PrepareBody'], command: string, onA
 
 async function storeSource(name: string, source: Schemas['ProjectSource']): Promise<void> {
   await api.PUT('/v1/grains/{name}/source', { ...named(name), body: source }).catch((error: unknown) => {
-    const { status, detail, hint } = problemOf(error);
-    const isTransient = status === 0 || status >= 500;
+    const problem = problemOf(error);
     throw new ApiError({
       status: 0,
-      detail: `the application is applied, but its files are not stored: ${detail}`,
-      hint: isTransient ? 'close this dialog, and apply the files again' : hint,
+      detail: `the application is applied, but its files are not stored: ${problem.detail}`,
+      hint: isTemporary(problem) ? 'close this dialog, and apply the files again' : problem.hint,
     });
   });
 }

@@ -1,5 +1,6 @@
 // The form for an application from one image.
 import { useSignal } from '@preact/signals';
+import type { Report } from '../actions/action';
 import { architecturesOf, pinImages } from '../actions/images';
 import { newSecretName, putSecret } from '../api/client';
 import type { GrainManifest, Labels, Schemas } from '../api/types';
@@ -33,7 +34,7 @@ function volumeOf(path: string): Schemas['ServiceMount'] {
 }
 
 /** Pulls the images of a manifest. The variables go into a secret, because viewers can read manifests. */
-async function completed(manifest: GrainManifest, variables: Labels, report: (progress: string) => void) {
+async function completed(manifest: GrainManifest, variables: Labels, report: Report) {
   if (!manifest.spec.app) return manifest;
   const app = await pinImages(manifest.spec.app, report);
   if (Object.keys(variables).length > 0) {

@@ -1,5 +1,5 @@
 // Shows the manifest of a new grain with the nodes that could run it, and creates the grain.
-import { Action, started } from '../actions/action';
+import { Action, type Report, started } from '../actions/action';
 import { api, body } from '../api/client';
 import { may } from '../api/roles';
 import type { DryRun, GrainManifest } from '../api/types';
@@ -12,7 +12,7 @@ interface Props {
   command: string;
   notes?: string[];
   /** Completes the manifest before it is sent, for example with the digests of its images. */
-  prepare?: (report: (progress: string) => void) => Promise<GrainManifest>;
+  prepare?: (report: Report) => Promise<GrainManifest>;
 }
 
 async function planOf(manifest: GrainManifest, isComplete: boolean): Promise<DryRun> {
@@ -35,7 +35,7 @@ async function planOf(manifest: GrainManifest, isComplete: boolean): Promise<Dry
 
 export function LaunchDialog({ manifest, command, notes, prepare }: Props) {
   const { name } = manifest.metadata;
-  const run = async (report: (progress: string) => void) =>
+  const run = async (report: Report) =>
     started(api.POST('/v1/grains', { body: (await prepare?.(report)) ?? manifest }));
   return (
     <Action title={`Create ${name}`} button="Create now" command={command} plan={() => planOf(manifest, !prepare)}

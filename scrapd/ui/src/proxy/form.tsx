@@ -1,11 +1,10 @@
 // The form that creates or changes the proxy.
 import { useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { Action } from '../actions/action';
+import { Action, outcomeOf, type Report } from '../actions/action';
 import { pinImages } from '../actions/images';
 import { api, ApiError, body, named, newSecretName, putSecret } from '../api/client';
 import type { Grain, Schemas } from '../api/types';
-import { outcomeOf } from '../create/apply';
 import { HOST } from '../create/host';
 import { grains, networks } from '../live/lists';
 import { useResource } from '../live/resource';
@@ -58,7 +57,7 @@ export function ProxyForm({ present }: { present?: Grain }) {
   const network = chosenNetwork.value || (networkNames?.[0] ?? NEW_NETWORK);
   const spec = withChoices(present?.spec ?? newSpec(network), choices);
 
-  const run = async (report: (progress: string) => void) => {
+  const run = async (report: Report) => {
     if (!present && isNameTaken) {
       throw new ApiError({ status: 0, detail: `grain ${PROXY} exists, and is not the proxy`, hint: 'rename it' });
     }

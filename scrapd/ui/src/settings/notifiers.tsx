@@ -1,7 +1,7 @@
 // Lists, adds, tests and removes notifiers.
 import { useSignal } from '@preact/signals';
-import { Action, type Outcome } from '../actions/action';
-import { api, ApiError, body, named, newSecretName, problemOf, putSecret } from '../api/client';
+import { Action, type Outcome, type Report } from '../actions/action';
+import { acceptNotFound, api, ApiError, body, named, newSecretName, problemOf, putSecret } from '../api/client';
 import { may } from '../api/roles';
 import type { Schemas } from '../api/types';
 import { grains } from '../live/lists';
@@ -18,7 +18,6 @@ import { ago, count } from '../text/format';
 type Notifier = Schemas['NotifierView'];
 type Severity = Schemas['Severity'];
 type Spec = Omit<Schemas['NotifierSpec'], 'secret'>;
-type Report = (progress: string) => void;
 type Service = Schemas['NotifierService'];
 
 const URL_FORMS: Record<Service, string> = {
@@ -69,10 +68,6 @@ async function save(name: string, spec: Spec, secret: string): Promise<void> {
     body: { apiVersion: 'scrap/v1', kind: 'Notifier', metadata: { name }, spec: { ...spec, secret: secretOf(name) } },
   });
   await putSecret(secretOf(name), secret);
-}
-
-function acceptNotFound(error: unknown): void {
-  if (problemOf(error).code !== 'not-found') throw error;
 }
 
 async function remove(name: string, secret?: string): Promise<undefined> {

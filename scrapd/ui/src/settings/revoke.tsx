@@ -1,7 +1,7 @@
 // Revokes tokens. The cluster also revokes the passkeys and the sessions that descend from them.
 import type { ComponentChildren } from 'preact';
 import { Action, finished } from '../actions/action';
-import { api, named, problemOf } from '../api/client';
+import { acceptNotFound, api, named } from '../api/client';
 import type { Token } from '../api/types';
 import { scrapctl } from '../text/command';
 
@@ -23,9 +23,7 @@ export function revokeCommand({ name }: Token): string {
 
 /** Revokes a token, unless it has ended meanwhile. */
 export async function revoke({ name }: Token): Promise<void> {
-  await api.DELETE('/v1/tokens/{name}', named(name)).catch((error: unknown) => {
-    if (problemOf(error).code !== 'not-found') throw error;
-  });
+  await api.DELETE('/v1/tokens/{name}', named(name)).catch(acceptNotFound);
 }
 
 export function Ending({ title, tokens }: { title: string; tokens: Token[] }) {
