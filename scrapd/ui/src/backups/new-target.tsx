@@ -118,7 +118,9 @@ export function NewTarget() {
   // The consent applies only to the directory about which the form has warned.
   const [warned, keepsOwnDisk, location] = [useSignal(''), useSignal(false), `${node ?? ''}:${repository}`];
   const isOnOwnDisk = warned.value === location;
+  const saved = useSignal('');
   const run = async (report: Report) => {
+    if (saved.value === name.value + location) return startBackups(name.value);
     const allowsOwnDisk = isOnOwnDisk && keepsOwnDisk.value;
     // ssh rejects a key without its final newline.
     if (!isDisk) await putSecret(secret, key.value.trim() + (isSftp ? '\n' : ''));
@@ -128,6 +130,7 @@ export function NewTarget() {
         if (!isDisk) await api.DELETE('/v1/secrets/{name}', named(secret)).catch(() => undefined);
         throw error;
       });
+    saved.value = name.value + location;
     return startBackups(name.value);
   };
   const choose = (it: keyof typeof KINDS) => ([kind.value, place.value, key.value] = [it, '', '']);
