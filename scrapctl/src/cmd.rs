@@ -169,6 +169,11 @@ impl Ctx {
     }
 }
 
+/// Returns the result of a command that has printed everything, including its failures.
+fn exit_status(has_failed: bool) -> Result<()> {
+    if has_failed { Err(CommandFailure::Status(Exit::Failed.code())) } else { Ok(()) }
+}
+
 /// Runs a command.
 pub(crate) async fn run(ctx: &Ctx, command: ScrapctlCommand) -> Result<()> {
     // With `api`, users write the requests themselves.

@@ -12,11 +12,10 @@ use scrap_schema::api::{
 use scrap_schema::backup::{Backup, Keep};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
-use scrap_schema::problem::Exit;
 
 use self::choice::{choose, matching, newest, to_delete};
 use super::names::{GRAIN, POLICY};
-use super::{Ctx, grain, show, snapshots, target};
+use super::{Ctx, exit_status, grain, show, snapshots, target};
 use crate::cli::{
     BackupCommand, BackupJobArgs, BackupKeepArgs, BackupKeyArgs, BackupLsArgs, BackupRmArgs,
     BackupSimulateArgs,
@@ -110,9 +109,7 @@ async fn request(ctx: &Ctx, args: BackupJobArgs, test: bool, keep: Option<Keep>)
         true => it.test_failure.is_some(),
         false => it.failure.is_some() || it.warning.is_some(),
     };
-    if results.iter().any(|series| has_failed(&series.status)) {
-        return Err(CommandFailure::Status(Exit::Failed.code()));
-    }
+    exit_status(results.iter().any(|series| has_failed(&series.status)))?;
     targets.iter().filter(|_| !test).try_for_each(|view| target::check_result(ctx, view))
 }
 

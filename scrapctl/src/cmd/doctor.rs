@@ -11,7 +11,7 @@ use scrap_schema::api::{CheckView, NodeChecks, NodeView};
 use scrap_schema::problem::{Code, Exit};
 use serde_json::{Map, Value, json};
 
-use super::{Ctx, files, show};
+use super::{Ctx, exit_status, files, show};
 use crate::cli::DoctorArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -43,10 +43,7 @@ pub(super) async fn doctor(ctx: &Ctx, args: &DoctorArgs) -> Result<()> {
     if let Some(file) = &args.bundle {
         write(ctx, file, &bundle(ctx, &found).await)?;
     }
-    match found.iter().flat_map(|node| &node.checks).any(|check| check.result == Failed) {
-        true => Err(CommandFailure::Status(Exit::Failed.code())),
-        false => Ok(()),
-    }
+    exit_status(found.iter().flat_map(|node| &node.checks).any(|check| check.result == Failed))
 }
 
 /// Returns a request for what the nodes know, also without a leader.

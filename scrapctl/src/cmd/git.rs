@@ -3,9 +3,8 @@
 //! **Invariant:** a run keeps no state on its machine, so any other machine can continue after it was killed.
 
 use scrap_schema::api::{ApiInfo, ClusterView, GitReport};
-use scrap_schema::problem::Exit;
 
-use super::{Ctx, app};
+use super::{Ctx, app, exit_status};
 use crate::cli::FollowArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -51,10 +50,7 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
     }
     report.notes.iter().for_each(|note| ctx.print.note(&format!("note: {}", clean(note))));
     ctx.print.note(&clean(&report.summary()));
-    match report.failed.is_empty() && report.undone.is_empty() {
-        true => Ok(()),
-        false => Err(CommandFailure::Status(Exit::Failed.code())),
-    }
+    exit_status(!report.failed.is_empty() || !report.undone.is_empty())
 }
 
 /// Removes the last result from the cluster.

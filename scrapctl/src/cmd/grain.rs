@@ -10,7 +10,7 @@ use scrap_schema::kind::Noun;
 use scrap_schema::problem::{Code, Exit};
 
 use super::names::{GRAIN, NODE};
-use super::{Ctx, operation, show, snapshots, trash};
+use super::{Ctx, exit_status, operation, show, snapshots, trash};
 use crate::cli::{FailoverArgs, GrainPowerArgs, LsArgs, MigrateArgs, Output, PlaceArgs, RmArgs};
 use crate::client::call::ApiCall;
 use crate::client::{ApiResponse, REQUEST_LIMIT};
@@ -344,8 +344,5 @@ pub(super) fn show_plan_as(
 ) -> Result<()> {
     let clock = ctx.clock();
     show::text(ctx, dry, |theme| text(dry, &clock, theme))?;
-    if dry.refused.is_some() {
-        return Err(CommandFailure::Status(Exit::Failed.code()));
-    }
-    Ok(())
+    exit_status(dry.refused.is_some())
 }

@@ -10,13 +10,12 @@ use scrap_schema::api::{
 };
 use scrap_schema::id::Name;
 use scrap_schema::image::{Digest, ImageReference};
-use scrap_schema::problem::Exit;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::app::App;
 use scrap_schema::unit::Bytes;
 use serde::Serialize;
 
-use super::{Ctx, grain, show};
+use super::{Ctx, exit_status, grain, show};
 use crate::cli::{ImageCommand, ListArgs};
 use crate::client::call::ApiCall;
 use crate::client::{sse, upload};
@@ -162,10 +161,7 @@ async fn prune(ctx: &Ctx) -> Result<()> {
         (None, freed) => format!("{}: {freed} freed\n", it.node),
     };
     show::text(ctx, &all, |_| all.iter().map(line).collect())?;
-    match all.iter().any(|it| it.error.is_some()) {
-        true => Err(CommandFailure::Status(Exit::Failed.code())),
-        false => Ok(()),
-    }
+    exit_status(all.iter().any(|it| it.error.is_some()))
 }
 
 /// Uploads an OCI layout or an archive of an image.

@@ -5,12 +5,11 @@ use scrap_schema::api::{ApplyAction, ApplyView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::operation::OperationState;
-use scrap_schema::problem::Exit;
 use scrap_schema::spec::Labels;
 use scrap_schema::spec::app::PrivateValues;
 
 use super::data::bound::{self, FirstData};
-use super::{Ctx, app, changed_grain, compose, operation, show};
+use super::{Ctx, app, changed_grain, compose, exit_status, operation, show};
 use crate::cli::{ApplyArgs, FilesArgs, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -161,7 +160,7 @@ pub(crate) async fn diff(ctx: &Ctx, files: &FilesArgs) -> Result<()> {
         |theme| changes::diff(&applied, theme),
         |theme| changes::grid(&applied, theme),
     )?;
-    if applied.changed { Err(CommandFailure::Status(Exit::Failed.code())) } else { Ok(()) }
+    exit_status(applied.changed)
 }
 
 /// The call that applies some files, with the notices and the secrets of the compose projects among them.

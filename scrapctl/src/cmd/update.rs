@@ -8,14 +8,13 @@ use scrap_schema::image::ImageReference;
 use scrap_schema::kind::Grains;
 use scrap_schema::manifest::ManifestKind;
 use scrap_schema::operation::OperationState;
-use scrap_schema::problem::Exit;
 use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::{App, CONVERT_FOR, NEEDS_CONVERSION, Version};
 use serde::Serialize;
 
 use super::kinds::Object as _;
 use super::names::GRAIN;
-use super::{Ctx, app, compose, grain, grain_content, operation, show};
+use super::{Ctx, app, compose, exit_status, grain, grain_content, operation, show};
 use crate::cli::{ListArgs, NewImagesArgs, RehearseArgs, UpdateArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -234,7 +233,7 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
     errors
         .iter()
         .for_each(|it| ctx.print.note(&format!("error: {}", crate::render::text::clean(it))));
-    if errors.is_empty() { Ok(()) } else { Err(CommandFailure::Status(Exit::Failed.code())) }
+    exit_status(!errors.is_empty())
 }
 
 pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<()> {
