@@ -3,6 +3,7 @@
 //! **Invariant:** each mount with data is copied exactly once, has a notice, or is refused.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use scrap_schema::spec::app::{
     App, MountKind, Service, ServiceMount, image_volume, is_hashed_copy,
@@ -146,6 +147,12 @@ impl Container {
     pub fn networks(&self) -> impl Iterator<Item = &str> {
         let all = entries(&self.network_settings["Networks"]).map(|it| it.0.as_str());
         all.filter(|it| !["bridge", "host", "none"].contains(it))
+    }
+
+    /// Returns the paths on the host that have its data.
+    pub fn data_paths(&self) -> impl Iterator<Item = &Path> {
+        let mounts = self.mounts.iter().filter(|it| it.has_data() && !it.source.is_empty());
+        mounts.map(|it| Path::new(&it.source))
     }
 
     /// Returns the name of its image, as it was started.

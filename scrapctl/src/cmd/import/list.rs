@@ -44,14 +44,9 @@ fn examine<'a>(all: &[Container], name: &'a str) -> Candidate<'a> {
     let (containers, running) = (own().count(), own().filter(|it| it.is_running()).count());
     let mut found = Candidate { name, kind, containers, running, ..Candidate::default() };
     let read = Source::among(all.to_vec(), name, None).and_then(|source| {
-        let mounts = source
-            .containers
-            .iter()
-            .flat_map(|it| &it.mounts)
-            .filter(|it| it.has_data() && !it.source.is_empty());
-        found.size = Data::measure(mounts.map(|it| (it.source.clone(), (&it.source).into())))
-            .ok()
-            .map(|it| it.size());
+        let paths = source.containers.iter().flat_map(Container::data_paths);
+        let data = Data::measure(paths.map(|it| (it.display().to_string(), it.to_owned())));
+        found.size = data.ok().map(|it| it.size());
         source.read()
     });
     match read {

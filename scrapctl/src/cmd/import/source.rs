@@ -114,28 +114,16 @@ impl Source {
     fn left_behind(&self) -> Result<Vec<Remark>> {
         let (mut peers, mut sharing, mut unsaved) =
             (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        let paths = |it: &Container| {
-            Vec::from_iter(
-                it.mounts
-                    .iter()
-                    .filter(|it| it.has_data() && !it.source.is_empty())
-                    .map(|it| PathBuf::from(&it.source)),
-            )
-        };
         for own in &self.containers {
             for other in &self.others {
                 if other.networks().any(|network| own.networks().any(|it| it == network)) {
                     peers.insert(other.name().to_owned());
                 }
-                let is_shared = |path: &PathBuf| {
-                    paths(other).iter().any(|it| it.starts_with(path) || path.starts_with(it))
+                let is_shared = |path: &&Path| {
+                    other.data_paths().any(|it| it.starts_with(path) || path.starts_with(it))
                 };
-                sharing.extend(
-                    paths(own)
-                        .into_iter()
-                        .filter(is_shared)
-                        .map(|it| format!("{} ({})", it.display(), other.name())),
-                );
+                let shared = own.data_paths().filter(is_shared);
+                sharing.extend(shared.map(|it| format!("{} ({})", it.display(), other.name())));
             }
             let changes = docker::run("diff", &[&own.id])?;
             let changes: BTreeSet<&Path> =
