@@ -5,6 +5,7 @@ use std::io::Read as _;
 use super::Ctx;
 use crate::cli::{ApiArgs, Method};
 use crate::client::call::ApiCall;
+use crate::client::retry;
 use crate::failure::{CommandFailure, Result};
 
 /// Sends the request and prints the response.
@@ -20,12 +21,9 @@ pub(crate) async fn api(ctx: &Ctx, args: ApiArgs) -> Result<()> {
     call = call.header_if("if-match", args.if_match);
     let mut response = ctx.client.open(&call.header("accept", "*/*")).await?;
     let mut last_byte = None;
-    loop {
-        let chunk = response.chunk().await.map_err(|error| {
-            let outcome = crate::client::retry::describe(&error);
-            CommandFailure::local(format!("incomplete response: {outcome}"))
-        })?;
-        let Some(chunk) = chunk else { break };
+    let incomplete =
+        |error| CommandFailure::local(format!("incomplete response: {}", retry::describe(&error)));
+    while let Some(chunk) = response.chunk().await.map_err(incomplete)? {
         last_byte = chunk.last().copied().or(last_byte);
         ctx.print.out_bytes(&chunk)?;
     }
@@ -51,24 +49,16 @@ fn to_call(args: &ApiArgs) -> Result<ApiCall> {
         )));
     }
     let segments = below_v1.unwrap_or(url.path()).split('/').filter(|it| !it.is_empty());
-    if below_v1.is_none() {
-        let call = ApiCall::at_root(http_method(args.method), &segments.collect::<Vec<_>>());
-        return Ok(with_query(call, &url));
-    }
-    let segments: Vec<String> = segments.map(percent_decode).collect();
-    let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
-    let call = match args.method {
+    let decoded: Vec<String> = segments.clone().map(percent_decode).collect();
+    let decoded: Vec<&str> = decoded.iter().map(String::as_str).collect();
+    let method = http_method(args.method);
+    let call = match below_v1 {
+        None => ApiCall::at_root(method, &segments.collect::<Vec<_>>()),
         // The idempotency key prevents a second effect if the request is repeated because its response was lost.
-        Method::Post => ApiCall::post(&segments),
-        Method::Get | Method::Put | Method::Patch | Method::Delete => {
-            ApiCall::new(http_method(args.method), &segments)
-        }
+        Some(_) if method == reqwest::Method::POST => ApiCall::post(&decoded),
+        Some(_) => ApiCall::new(method, &decoded),
     };
-    Ok(with_query(call, &url))
-}
-
-fn with_query(call: ApiCall, url: &reqwest::Url) -> ApiCall {
-    url.query_pairs().fold(call, |call, (key, value)| call.query(&key, value))
+    Ok(url.query_pairs().fold(call, |call, (key, value)| call.query(&key, value)))
 }
 
 fn http_method(method: Method) -> reqwest::Method {
