@@ -241,22 +241,14 @@ async fn copy_to_file(download: Download<'_>, target: &Path, mode: Option<u32>) 
     let path = temporary_path(target);
     let opened = std::fs::File::options().write(true).create_new(true).mode(0o600).open(&path);
     let mut file = opened.map_err(failed)?;
-    let partial = PartialFile(path);
+    // Removes an incomplete file when it is dropped. After the rename, no file has this name any more.
+    let partial = tempfile::TempPath::try_from_path(path).map_err(failed)?;
     copy(download, |bytes| file.write_all(bytes).map_err(failed)).await?;
     if let Some(mode) = mode {
         // Ignored: some file systems have no permission bits, such as those of memory cards.
         drop(file.set_permissions(Permissions::from_mode(mode)));
     }
-    std::fs::rename(&partial.0, target).map_err(failed)
-}
-
-/// An incomplete file, which is removed when this is dropped. After the rename, no file has this name any more.
-struct PartialFile(PathBuf);
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        drop(std::fs::remove_file(&self.0));
-    }
+    std::fs::rename(&partial, target).map_err(failed)
 }
 
 /// Returns a path beside the target for an incomplete copy.
