@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::kinds::Object as _;
 use super::names::Named;
-use super::{Ctx, image};
+use super::{Ctx, image, secret};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 
@@ -33,9 +33,8 @@ pub(super) async fn store_secret(
     let is_used =
         |grain: Manifest| grain.app().is_some_and(|app| app.secret.as_ref() == Some(name));
     if !is_stored || !present_grain(ctx, &manifest.metadata.name).await?.is_some_and(is_used) {
-        let call = ApiCall::put(&["secrets", name.as_str()]);
         let json = serde_json::to_vec(values).unwrap_or_default();
-        ctx.client.send(&call.bytes("application/octet-stream", json)).await?;
+        ctx.client.send(&secret::put_call(name, json)).await?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use scrap_schema::problem::Code;
 use scrap_schema::strict::Validate as _;
 
 use super::kinds::{self, Managed};
-use super::{Ctx, grain, operation, show};
+use super::{Ctx, grain, operation, secret, show};
 use crate::cli::{NotifyAddArgs, NotifyCommand, ObjectCommand};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -95,7 +95,7 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
     }
     // First the notifier, so that a client that may only set secrets changes nothing.
     let view = put_notifier(ctx, &name, spec).await?;
-    put_secret(ctx, &view.spec.secret, &value).await?;
+    ctx.client.send(&secret::put_call(&view.spec.secret, value)).await?;
     ctx.print.note(&format!("notifier {name} is set"));
     if service == NotifierService::Ping {
         ctx.print.note("note: set the monitor to report 5 minutes without a ping: in Healthchecks a period of 1 minute \
@@ -109,11 +109,6 @@ async fn put_notifier(ctx: &Ctx, name: &Name, spec: NotifierSpec) -> Result<Noti
     ctx.client.send_for_json(&put.json(&kinds::new_manifest::<Notifiers>(name, spec))).await
 }
 
-async fn put_secret(ctx: &Ctx, name: &Name, value: &[u8]) -> Result<()> {
-    let put = ApiCall::put(&["secrets", name.as_str()]);
-    ctx.client.send(&put.bytes("application/octet-stream", value.to_vec())).await.map(drop)
-}
-
 /// Tests new settings under a temporary name, because the old URL cannot be read and restored.
 async fn test_replacement(ctx: &Ctx, name: &Name, spec: &NotifierSpec, value: &[u8]) -> Result<()> {
     let temporary: Name = format!("test-{}", uuid::Uuid::now_v7().simple())
@@ -122,7 +117,7 @@ async fn test_replacement(ctx: &Ctx, name: &Name, spec: &NotifierSpec, value: &[
     let secret = secret_of(&temporary)?;
     put_notifier(ctx, &temporary, NotifierSpec { secret: secret.clone(), ..spec.clone() }).await?;
     let test = async {
-        put_secret(ctx, &secret, value).await?;
+        ctx.client.send(&secret::put_call(&secret, value.to_vec())).await?;
         send_tests(ctx, &[(name, &temporary)]).await
     };
     let failed = tokio::select! {

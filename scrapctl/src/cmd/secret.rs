@@ -46,8 +46,7 @@ async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<()> {
         }
     };
     let is_empty = value.is_empty();
-    let call = ApiCall::put(&["secrets", args.name.as_str()]);
-    let call = call.bytes("application/octet-stream", value);
+    let call = put_call(&args.name, value);
     let view: SecretView = match ctx.client.send_for_json(&call).await {
         Err(failure) if is_empty && failure.has_code(Code::BadRequest) => {
             return Err(empty_value(args));
@@ -63,6 +62,11 @@ async fn set(ctx: &Ctx, args: &SecretSetArgs) -> Result<()> {
     };
     ctx.print.note(&format!("secret {} is set; {then}", view.name));
     Ok(())
+}
+
+/// Returns the request that stores the value of a secret.
+pub(super) fn put_call(name: &Name, value: Vec<u8>) -> ApiCall {
+    ApiCall::put(&["secrets", name.as_str()]).bytes("application/octet-stream", value)
 }
 
 /// Returns the failure for a secret without a value, which the cluster refuses.
