@@ -14,6 +14,7 @@ use scrap_schema::strict::KeyName;
 use serde_json::{Value, json};
 
 use crate::Project;
+use crate::sizes::spec_of;
 
 /// The keys of `health` that are no check.
 const HEALTH_TIMES: [&str; 3] = ["every", "grace", "timeout"];
@@ -24,9 +25,7 @@ impl Project {
     /// Returns whether the grain should get the network of the cluster, because nothing names its network.
     #[must_use]
     pub fn wants_network(&self, present: Option<&Manifest>) -> bool {
-        let has_network = present.is_some_and(
-            |it| matches!(&it.kind, ManifestKind::Grain(spec) if spec.network.is_some()),
-        );
+        let has_network = present.and_then(spec_of).is_some_and(|it| it.network.is_some());
         match self.extension.get("network") {
             None => present.is_none(),
             Some(network) => !has_network && network.is_object() && network.get("name").is_none(),

@@ -11,7 +11,7 @@ use crate::{FIXED_SIZES_HINT, Project, Remark, fixed_sizes, fixed_sizes_note};
 
 const KEYS: [&str; 3] = ["cpu", "memory", "disk"];
 
-fn spec_of(manifest: &Manifest) -> Option<&GrainSpec> {
+pub(crate) fn spec_of(manifest: &Manifest) -> Option<&GrainSpec> {
     if let ManifestKind::Grain(spec) = &manifest.kind { Some(spec) } else { None }
 }
 

@@ -269,7 +269,7 @@ fn launch_manifest(name: &Name, args: LaunchArgs) -> Value {
 }
 
 /// Returns a section of a manifest, without the keys whose values are missing or empty.
-fn section(keys: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
+pub(super) fn section(keys: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
     let unset = [Value::Null, json!([]), json!({})];
     keys.into_iter().filter(|(_, value)| !unset.contains(value)).collect()
 }

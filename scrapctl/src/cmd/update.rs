@@ -8,7 +8,6 @@ use scrap_schema::image::ImageReference;
 use scrap_schema::kind::Grains;
 use scrap_schema::manifest::ManifestKind;
 use scrap_schema::operation::OperationState;
-use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::{App, CONVERT_FOR, NEEDS_CONVERSION, Version};
 use serde::Serialize;
 
@@ -300,9 +299,8 @@ async fn version_in_file(
     super::data::bound::prepare(ctx, (&local.folder, &project), &mut manifest, false).await?;
     app::store_secret(ctx, &manifest, &project.private).await?;
     compose::source::store(ctx, &project).await;
-    let spec: Option<&GrainSpec> =
-        if let ManifestKind::Grain(spec) = &manifest.kind { Some(spec) } else { None };
-    let version = spec.and_then(Version::of).filter(|version| !version.is_in(&view.spec));
+    let ManifestKind::Grain(spec) = &manifest.kind else { return Ok(None) };
+    let version = Version::of(spec).filter(|version| !version.is_in(&view.spec));
     if version.is_none() {
         ctx.print.note(&format!("{name} runs the services of this file already"));
     }

@@ -10,7 +10,7 @@ use scrap_schema::spec::Adoption;
 use serde_json::json;
 
 use super::names::{NODE, POLICY, VOLUME};
-use super::{Ctx, grain, operation, removal, show};
+use super::{Ctx, grain, launch, operation, removal, show};
 use crate::cli::{LsArgs, NewVolumeArgs, VolumeAdoptArgs, VolumeCommand, VolumeReleaseArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
@@ -67,13 +67,12 @@ async fn create(
     args: NewVolumeArgs,
 ) -> Result<()> {
     let pool = choose_pool(ctx, args.pool, adopt.as_ref()).await?;
-    let spec = [
+    let spec = launch::section([
         ("size", json!(args.size)),
         ("policy", json!(args.policy)),
         ("pool", json!(pool)),
         ("adopt", json!(adopt)),
-    ];
-    let spec: BTreeMap<_, _> = spec.into_iter().filter(|(_, value)| !value.is_null()).collect();
+    ]);
     let metadata = json!({"name": name, "labels": BTreeMap::from_iter(args.label)});
     let manifest =
         json!({"apiVersion": API_VERSION, "kind": "Volume", "metadata": metadata, "spec": spec});

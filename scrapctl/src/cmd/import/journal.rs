@@ -123,12 +123,8 @@ impl Journal {
             restart: it.restart(),
             was_running: it.is_running(),
         };
-        self.record = Record {
-            grain: identity(grain),
-            may_run: false,
-            starts: Vec::new(),
-            containers: containers.iter().map(before).collect(),
-        };
+        let all = containers.iter().map(before).collect();
+        self.record = Record { grain: identity(grain), containers: all, ..Record::default() };
         self.store()?;
         docker::run("update --restart=no", &Vec::from_iter(containers.iter().map(|it| &*it.id)))
             .map(drop)
