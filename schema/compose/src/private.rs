@@ -257,11 +257,8 @@ impl Reader<'_> {
                 return Err(format!("`{path}` is not a usable path"));
             }
             let name = serde_json::Value::from(source.as_str()).to_string();
-            match self
-                .files
-                .read(&path)
-                .map_err(|error| format!("cannot read `{path}`: {error}"))?
-            {
+            let entry = self.files.read(&path);
+            match entry.map_err(|error| format!("cannot read `{path}`: {error}"))? {
                 Entry::Folder(names) if names.is_empty() && source != top => {
                     room = room.checked_sub(name.len() + FILE_OVERHEAD_BYTES).ok_or(NO_ROOM)?;
                     found.directories.insert(source);

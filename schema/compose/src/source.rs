@@ -58,14 +58,10 @@ impl Files for ProjectSource {
             return Ok(Entry::File { mode, content: bytes(file)? });
         }
         let prefix = if path == "." { "" } else { &path };
-        let name_in_it = |other: &String| match Path::new(other)
-            .strip_prefix(prefix)
-            .ok()?
-            .components()
-            .next()?
-        {
-            Component::Normal(name) => Some(name.to_string_lossy().into_owned()),
-            _ => None,
+        let name_in_it = |other: &String| {
+            let first = Path::new(other).strip_prefix(prefix).ok()?.components().next()?;
+            let Component::Normal(name) = first else { return None };
+            Some(name.to_string_lossy().into_owned())
         };
         let names: BTreeSet<String> =
             self.files.keys().chain(&self.directories).filter_map(name_in_it).collect();

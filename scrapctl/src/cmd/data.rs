@@ -110,10 +110,8 @@ impl Tree {
 
 /// Removes a path of a grain with all below it.
 pub(super) async fn remove(ctx: &Ctx, grain: &Name, path: &str) -> Result<()> {
-    ctx.client
-        .send(&tree_call(reqwest::Method::DELETE, grain, path).send_at_most_once())
-        .await
-        .map(drop)
+    let call = tree_call(reqwest::Method::DELETE, grain, path).send_at_most_once();
+    ctx.client.send(&call).await.map(drop)
 }
 
 fn tree_call(method: reqwest::Method, grain: &Name, path: &str) -> ApiCall {

@@ -99,16 +99,12 @@ async fn of_status(ctx: &Ctx, node: &NodeView) -> Vec<CheckView> {
             format!("grains use {interface}; no firewall of this node was found to block them"),
         ));
     }
-    checks.extend(
-        status
-            .runtime
-            .map(|why| Failed.check("runtime", format!("it {why}"), "docs/containers.md#packages")),
-    );
-    checks.extend(
-        status
-            .cannot_write_volumes
-            .map(|why| Note.check("volumes", why, "use OpenZFS 2.2 or later: docs/volumes.md")),
-    );
+    if let Some(why) = status.runtime {
+        checks.push(Failed.check("runtime", format!("it {why}"), "docs/containers.md#packages"));
+    }
+    if let Some(why) = status.cannot_write_volumes {
+        checks.push(Note.check("volumes", why, "use OpenZFS 2.2 or later: docs/volumes.md"));
+    }
     checks
 }
 

@@ -57,23 +57,13 @@ fn used_images(grains: &[GrainView]) -> Vec<UsedImage<'_>> {
     for view in grains {
         let grain = &view.metadata.name;
         for (service, it) in view.spec.app().into_iter().flat_map(|app| &app.services) {
-            all.push(UsedImage {
-                image: &it.image,
-                grain,
-                service,
-                digest: it.digest.as_deref(),
-                snapshots: &[],
-            });
+            let (image, digest) = (&it.image, it.digest.as_deref());
+            all.push(UsedImage { image, grain, service, digest, snapshots: &[] });
         }
         for it in view.status.updates.iter().flat_map(|updates| &updates.kept_images) {
             let (service, snapshots) = (&it.service, &it.snapshots);
-            all.push(UsedImage {
-                image: &it.image,
-                grain,
-                service,
-                digest: it.digest.as_deref(),
-                snapshots,
-            });
+            let (image, digest) = (&it.image, it.digest.as_deref());
+            all.push(UsedImage { image, grain, service, digest, snapshots });
         }
     }
     all.sort_by_key(|it| it.image);

@@ -104,13 +104,8 @@ async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<()> 
             Some(image) => image.clone(),
             None => {
                 ctx.print.note(&format!("saving the image of {}", container.service()));
-                image::upload(
-                    ctx,
-                    container.image_name(),
-                    docker::save(&container.image),
-                    &architectures,
-                )
-                .await?
+                let archive = docker::save(&container.image);
+                image::upload(ctx, container.image_name(), archive, &architectures).await?
             }
         };
         // If the file names another tag, the next `apply` is an update.

@@ -73,12 +73,8 @@ async fn add(ctx: &Ctx, args: NotifyAddArgs) -> Result<()> {
             .map_err(|source| CommandFailure::unreadable("stdin", source))?,
         _ => url,
     };
-    if !url
-        .trim()
-        .lines()
-        .next()
-        .is_some_and(|line| Url::parse(line).is_ok_and(|url| url.has_host()))
-    {
+    let first_line = url.trim().lines().next().unwrap_or_default();
+    if !Url::parse(first_line).is_ok_and(|url| url.has_host()) {
         return Err(CommandFailure::usage_with_hint(
             "the URL is invalid",
             format!("write it like {}", service.example()),

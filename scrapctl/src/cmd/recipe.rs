@@ -53,12 +53,8 @@ pub(super) async fn offer(ctx: &Ctx, name: &Name) -> Result<()> {
         ));
     }
     let from = PathBuf::from(String::from_utf8_lossy(&built.stdout).trim_end());
-    template::upload(
-        ctx,
-        TemplateImportArgs { name: name.clone(), from, description: None, arch: None },
-    )
-    .await
-    .map(drop)
+    let args = TemplateImportArgs { name: name.clone(), from, description: None, arch: None };
+    template::upload(ctx, args).await.map(drop)
 }
 
 fn agrees(ctx: &Ctx, question: &str) -> bool {

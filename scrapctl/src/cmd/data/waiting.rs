@@ -103,10 +103,8 @@ pub(in crate::cmd) async fn take_snapshot(ctx: &Ctx, grain: &Name, name: &str) -
 
 /// Removes a temporary snapshot if it exists.
 pub(in crate::cmd) async fn remove_snapshot(ctx: &Ctx, grain: &Name, name: &str) {
-    let removed = ctx
-        .client
-        .send(&ApiCall::delete(&["grains", grain.as_str(), "snapshots", name], None))
-        .await;
+    let call = ApiCall::delete(&["grains", grain.as_str(), "snapshots", name], None);
+    let removed = ctx.client.send(&call).await;
     if let Some(failure) = removed.err().filter(|it| it.exit() != Exit::NotFound.code()) {
         ctx.print.note(&format!("note: cannot remove the snapshot {name}: {failure}"));
     }

@@ -118,11 +118,8 @@ impl Run<'_> {
                     "no file defines grain {name}, but it is not pruned while `{left}` exists"
                 ));
             } else if prunes {
-                let result = self
-                    .ctx
-                    .client
-                    .send(&ApiCall::delete(&["grains", name.as_str()], Some(&etag)))
-                    .await;
+                let call = ApiCall::delete(&["grains", name.as_str()], Some(&etag));
+                let result = self.ctx.client.send(&call).await;
                 let result = result
                     .map(|_| self.ctx.print.note(&format!("grain/{name}: moved to the trash")));
                 self.record(&format!("grains/{name}"), result)?;
@@ -197,10 +194,8 @@ impl Run<'_> {
     /// Reports why a grain differs from a definition that this run or an earlier one has applied.
     async fn compare(&mut self, name: &Name, sources: &Sources, options: &Options) -> Result<()> {
         let (ctx, subject) = (self.ctx, format!("grains/{name}"));
-        let all: Vec<OperationView> = ctx
-            .client
-            .send_for_json(&ApiCall::get(&["operations"]).query("limit", u32::MAX))
-            .await?;
+        let call = ApiCall::get(&["operations"]).query("limit", u32::MAX);
+        let all: Vec<OperationView> = ctx.client.send_for_json(&call).await?;
         let mut update = all.into_iter().find(|it| it.kind == "update" && it.target == subject);
         if let Some(running) = update.take_if(|it| it.state == OperationState::Running) {
             update =

@@ -120,10 +120,8 @@ async fn has_started(ctx: &Ctx, name: &Name, cancel: bool) -> Result<bool> {
         let present = operation::read_all(ctx, &ids, ids.len()).await?;
         let update = present.iter().find(|it| it.kind == "update");
         if let Some(update) = update.filter(|_| cancel) {
-            let _has_ended = ctx
-                .client
-                .send(&ApiCall::delete(&["operations", &update.id.to_string()], None))
-                .await;
+            let call = ApiCall::delete(&["operations", &update.id.to_string()], None);
+            let _has_ended = ctx.client.send(&call).await;
         }
         match (spec.incoming().is_some(), spec.running) {
             (true, false) if update.is_none() => return Ok(false),

@@ -131,15 +131,10 @@ impl Source {
             let parents: BTreeSet<&Path> = changes.iter().filter_map(|it| it.parent()).collect();
             let ignored =
                 || SCRATCH.into_iter().chain(own.mounts.iter().map(|it| &*it.destination));
-            for path in changes
-                .difference(&parents)
-                .filter(|path| !ignored().any(|it| path.starts_with(it)))
-            {
-                unsaved.insert(format!(
-                    "{}:{}",
-                    own.service(),
-                    PathBuf::from_iter(path.iter().take(4)).display()
-                ));
+            let is_ignored = |path: &Path| ignored().any(|it| path.starts_with(it));
+            for path in changes.difference(&parents).filter(|path| !is_ignored(path)) {
+                let start = PathBuf::from_iter(path.iter().take(4));
+                unsaved.insert(format!("{}:{}", own.service(), start.display()));
             }
         }
         let notices = [
@@ -181,16 +176,13 @@ impl Source {
         let own_name = LocalProject::open(&files, None).and_then(|it| it.name()).ok();
         let env = self.containers.iter().find_map(|it| it.label("project.environment_file"));
         let mut text = "to change it later".to_owned();
-        text.extend(
-            env.filter(|it| {
-                !self.is_described && Path::new(it) != self.local.folder.path.join(".env")
-            })
-            .map(|it| format!(", copy {it} to `.env`")),
-        );
-        text.extend(
-            (own_name.as_ref() != Some(grain))
-                .then(|| format!(", write COMPOSE_PROJECT_NAME={grain} into `.env`")),
-        );
+        let default = self.local.folder.path.join(".env");
+        if let Some(env) = env.filter(|it| !self.is_described && Path::new(it) != default) {
+            text += &format!(", copy {env} to `.env`");
+        }
+        if own_name.as_ref() != Some(grain) {
+            text += &format!(", write COMPOSE_PROJECT_NAME={grain} into `.env`");
+        }
         let options = files
             .iter()
             .map(|it| format!(" -f '{}'", it.display().to_string().replace('\'', r"'\''")));

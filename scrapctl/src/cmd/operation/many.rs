@@ -32,14 +32,11 @@ pub(crate) async fn read_all(
     let mut operations = Vec::new();
     for id in ids {
         let call = ApiCall::get(&["operations", &id.to_string()]).with_total_limit(RETRY_FOR);
-        operations.push(match listed.remove(id) {
-            Some(operation) => operation,
-            None => ctx
-                .client
-                .send_for_json(&call)
-                .await
-                .map_err(|it| describe_lost_contact(it, *id))?,
-        });
+        let read = match listed.remove(id) {
+            Some(operation) => Ok(operation),
+            None => ctx.client.send_for_json(&call).await,
+        };
+        operations.push(read.map_err(|it| describe_lost_contact(it, *id))?);
     }
     Ok(operations)
 }
