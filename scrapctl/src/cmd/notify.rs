@@ -17,9 +17,8 @@ use super::{Ctx, grain, operation, secret, show};
 use crate::cli::{NotifyAddArgs, NotifyCommand, ObjectCommand};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
-use crate::render::grains::field;
 use crate::render::grid::{Cell, Column, Grid};
-use crate::render::text::{Theme, Tone, clean};
+use crate::render::text::{Fields as _, Theme, Tone, clean};
 
 /// Time that a node gets for a test.
 const TEST_LIMIT: Duration = Duration::from_secs(25);
@@ -235,20 +234,19 @@ impl Managed for Notifiers {
     fn info(ctx: &Ctx, view: &NotifierView, theme: Theme) -> String {
         let (NotifierView { spec, status, .. }, clock) = (view, ctx.clock());
         let mut text = theme.heading(view.metadata.name.as_str());
-        let mut field = |word: &str, value: &str| field(&mut text, word, value);
-        field("service", &spec.service.to_string());
-        field("secret", spec.secret.as_str());
-        spec.to.iter().for_each(|recipient| field("to", recipient));
-        spec.severity.iter().for_each(|it| field("severity", &format!("at least {it}")));
-        spec.grains.iter().for_each(|grain| field("grain", grain.as_str()));
+        text.field("service", spec.service);
+        text.field("secret", spec.secret.as_str());
+        spec.to.iter().for_each(|recipient| text.field("to", recipient));
+        spec.severity.iter().for_each(|it| text.field("severity", format!("at least {it}")));
+        spec.grains.iter().for_each(|grain| text.field("grain", grain.as_str()));
         if spec.service != NotifierService::Ping {
             let delivered = status.delivered.map(|at| clock.format_time(at));
-            field("delivered", delivered.as_deref().unwrap_or("no message yet"));
+            text.field("delivered", delivered.as_deref().unwrap_or("no message yet"));
         }
         if let (Some(error), Some(since)) = (&status.error, status.failing_since) {
-            field("fails", &format!("since {}: {}", clock.format_time(since), clean(error)));
+            text.field("fails", format!("since {}: {}", clock.format_time(since), clean(error)));
         }
-        status.outbox.iter().for_each(|message| field("waiting", &clean(&message.title)));
+        status.outbox.iter().for_each(|message| text.field("waiting", clean(&message.title)));
         text
     }
 }

@@ -2,9 +2,8 @@
 
 use scrap_schema::availability::{AvailabilityView, DowntimeView, OutageView};
 
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, count};
+use super::text::{Fields as _, LocalClock, Theme, Tone, count};
 use crate::cli::ListArgs;
 use crate::failure::Result;
 
@@ -102,14 +101,14 @@ pub(crate) fn text(
     let Some(total) = &view.total else { return Ok(format!("{name}  {month}: not recorded\n")) };
     let mut text = format!("{name}  {month} (UTC)\n");
     if total.since > month.begin() {
-        field(&mut text, "recorded", &format!("since {}", clock.format_time(total.since)));
+        text.field("recorded", format!("since {}", clock.format_time(total.since)));
     }
-    field(&mut text, "downtime", &used(total));
-    field(&mut text, "data lost", &lost(total).unwrap_or_else(|| "none".to_owned()));
-    field(&mut text, "stopped", &two_units(total.stopped_ms, true));
+    text.field("downtime", used(total));
+    text.field("data lost", lost(total).unwrap_or_else(|| "none".to_owned()));
+    text.field("stopped", two_units(total.stopped_ms, true));
     let listed = u64::try_from(view.outages.len()).unwrap_or(u64::MAX);
     if listed < total.outages {
-        field(&mut text, "not listed", &count(total.outages - listed, "older outage"));
+        text.field("not listed", count(total.outages - listed, "older outage"));
     }
     for (title, rows) in [("outages", &view.outages), ("stops on request", &view.stops)] {
         if !rows.is_empty() {

@@ -6,21 +6,20 @@ use scrap_schema::snapshot::{Purpose, Snapshot};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use super::grains::{field, join, state_of};
+use super::grains::{join, state_of};
 use super::operations::loss;
 use super::text::{
-    LocalClock, Theme, Tone, clean, cores, count, join_names, labels, short_size, span, waiting,
+    Fields as _, LocalClock, Theme, Tone, clean, cores, count, join_names, labels, short_size,
+    span, waiting,
 };
-use super::{backups, sync, volumes};
+use super::{availability, backups, sync, volumes};
 
 /// Returns all details of a grain.
 pub(crate) fn info(grain: &GrainView, clock: &LocalClock, theme: Theme) -> String {
     let mut text = headline(grain, theme);
     text.extend(grain.status.outlook.iter().map(|outlook| format!("{}\n", clean(outlook))));
     add_facts(&mut text, grain, clock);
-    if let Some(downtime) = grain.status.downtime.as_ref().and_then(super::availability::summary) {
-        field(&mut text, "downtime", &downtime);
-    }
+    text.optional_field("downtime", grain.status.downtime.as_ref().and_then(availability::summary));
     add_conditions(&mut text, grain, clock, theme);
     add_copies(&mut text, grain, clock, theme);
     add_snapshots(&mut text, &grain.status.snapshots, clock, theme);
@@ -65,84 +64,78 @@ fn headline(grain: &GrainView, theme: Theme) -> String {
     text
 }
 
-fn network_facts(field: &mut impl FnMut(&str, &str), grain: &GrainView, clock: &LocalClock) {
+fn network_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let (spec, status) = (&grain.spec, &grain.status);
     if let Some(network) = &spec.network {
         let mac = status.mac.as_deref().map_or(String::new(), |mac| format!(", {}", clean(mac)));
         let addresses = join(status.address, status.address6);
-        field("address", &format!("{addresses} ({}{mac})", network.name));
+        text.field("address", format!("{addresses} ({}{mac})", network.name));
     }
     if let Some(network) = &spec.second_network {
         let addresses = join(status.second_address, status.second_address6);
-        field("2nd address", &format!("{addresses} ({})", network.name));
+        text.field("2nd address", format!("{addresses} ({})", network.name));
     }
     for route in &status.routes {
-        field("host", &super::routes::summary(route, clock));
+        text.field("host", super::routes::summary(route, clock));
     }
     if let Some((tunnel, view)) = spec.tunnel.as_ref().zip(status.tunnel.as_ref()) {
-        field("tunnel", &super::routes::tunnel_summary(tunnel, view));
+        text.field("tunnel", super::routes::tunnel_summary(tunnel, view));
     }
     if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {
         let last = if drops.destinations.is_empty() { "" } else { ", last to " };
         let destinations = clean(&join_names(&drops.destinations));
         let packets = count(drops.packets, "packet");
-        field("egress", &format!("dropped {packets}{last}{destinations}"));
+        text.field("egress", format!("dropped {packets}{last}{destinations}"));
     }
 }
 
 fn add_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let (spec, status, metadata) = (&grain.spec, &grain.status, &grain.metadata);
-    let mut field = |name: &str, value: &str| field(text, name, value);
-    if let Some(id) = &metadata.id {
-        field("id", &clean(id));
-    }
+    text.optional_field("id", metadata.id.as_deref().map(clean));
     if !metadata.labels.is_empty() {
-        field("labels", &labels(&metadata.labels));
+        text.field("labels", labels(&metadata.labels));
     }
     if !metadata.annotations.is_empty() {
-        field("annotations", &labels(&metadata.annotations));
+        text.field("annotations", labels(&metadata.annotations));
     }
     if !spec.is_volume() {
-        field("template", &spec.template().to_string());
+        text.field("template", spec.template());
     }
-    volumes::shared_facts(&mut field, grain);
-    network_facts(&mut field, grain, clock);
-    field("policy", spec.policy.as_str());
+    volumes::shared_facts(text, grain);
+    network_facts(text, grain, clock);
+    text.field("policy", spec.policy.as_str());
     if !spec.command().is_empty() {
         let words: Vec<String> = spec.command().iter().map(|word| clean(word)).collect();
-        field("command", &words.join(" "));
+        text.field("command", words.join(" "));
     }
-    if let Some(created) = metadata.created {
-        field("created", &clock.time_and_ago(created));
-    }
+    text.optional_field("created", metadata.created.map(|at| clock.time_and_ago(at)));
     if let Some(started) = status.started.filter(|_| status.state != GrainState::Lost) {
         match running_since(status, started) {
-            Some(since) => field("running for", &clock.now.since(since).rounded()),
+            Some(since) => text.field("running for", clock.now.since(since).rounded()),
             None if status.usage.is_some_and(|used| used.restarts > 0) => {
-                field("started", &format!("{}, before the restarts", clock.ago(started)));
+                text.field("started", format!("{}, before the restarts", clock.ago(started)));
             }
-            None => field("started", &clock.ago(started)),
+            None => text.field("started", clock.ago(started)),
         }
     }
     if let Some(restart) = &status.last_node_restart {
-        field("restarted", &format!("{}, because {}", clock.ago(restart.at), clean(&restart.why)));
+        let (when, why) = (clock.ago(restart.at), clean(&restart.why));
+        text.field("restarted", format!("{when}, because {why}"));
     }
     if status.updates.as_ref().is_some_and(|it| it.on_trial) {
-        field("update", "on trial: the ports open when all services are healthy");
+        text.field("update", "on trial: the ports open when all services are healthy");
     } else if let Some(undone) = status.updates.as_ref().and_then(|it| it.undone.as_ref()) {
-        field("update", &format!("undone {}: {}", clock.ago(undone.at), clean(&undone.why)));
+        text.field("update", format!("undone {}: {}", clock.ago(undone.at), clean(&undone.why)));
     }
-    if let Some(view) = &status.sync {
-        field("sync", &sync::state(view, clock));
-    }
+    text.optional_field("sync", status.sync.as_ref().map(|view| sync::state(view, clock)));
     if let Some(maintenance) = &status.maintenance {
         let (until, left) = (clock.format_time(maintenance.until), span(maintenance.left_ms));
         let by = clean(&maintenance.by);
-        field("maintenance", &format!("until {until} ({left} left), by {by}"));
+        text.field("maintenance", format!("until {until} ({left} left), by {by}"));
     }
     if let Some(until) = status.trashed_until {
-        field("removed", &clock.format_time(until - TRASH_KEPT));
-        field("kept until", &clock.format_time(until));
+        text.field("removed", clock.format_time(until - TRASH_KEPT));
+        text.field("kept until", clock.format_time(until));
     }
     add_usage(text, grain, clock);
 }
@@ -174,40 +167,42 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let auto = |is_auto: bool, reserved: String| {
         if is_auto { format!(" (auto, {reserved} reserved)") } else { String::new() }
     };
-    let mut field = |name: &str, value: &str| field(text, name, value);
     let snapshots = |size: Bytes| {
         format!("{}; to list them: scrapctl snapshots {}", size.rounded(), grain.metadata.name)
     };
     match status.usage {
         Some(used) if grain.spec.is_volume() => {
-            field("used", &used_of(used.disk, resources.disk));
-            field("snapshots", &snapshots(used.snapshots));
+            text.field("used", used_of(used.disk, resources.disk));
+            text.field("snapshots", snapshots(used.snapshots));
         }
         None if grain.spec.is_volume() => {
             if resources.disk.0 > 0 {
-                field("size", &resources.disk.rounded());
+                text.field("size", resources.disk.rounded());
             }
         }
         Some(used) => {
             let note = auto(spec.has_auto_cpu(), reserved.cpu.to_string());
-            field("cpu", &format!("{} of {}{note}", used.cpu, cores(resources.cpu)));
+            text.field("cpu", format!("{} of {}{note}", used.cpu, cores(resources.cpu)));
             let note = auto(spec.has_auto_memory(), reserved.memory.rounded());
-            field("memory", &(used_of(used.memory, resources.memory) + &note));
+            text.field("memory", used_of(used.memory, resources.memory) + &note);
             if let Some(why) = &status.limits_error {
-                field("limits", &format!("do not apply: {}", clock.localize(why)));
+                text.field("limits", format!("do not apply: {}", clock.localize(why)));
             }
             let note = auto(spec.has_auto_disk(), reserved.disk.rounded());
-            field("disk", &(used_of(used.disk, resources.disk) + &note));
-            field("snapshots", &snapshots(used.snapshots));
+            text.field("disk", used_of(used.disk, resources.disk) + &note);
+            text.field("snapshots", snapshots(used.snapshots));
             let others = status
                 .last_health_restart
                 .as_ref()
                 .map(|_| ", not counting those by health checks");
-            field("restarts", &format!("{}{}", used.restarts, others.unwrap_or_default()));
+            text.field("restarts", format!("{}{}", used.restarts, others.unwrap_or_default()));
         }
         None => {
             let (memory, disk) = (reserved.memory.rounded(), reserved.disk.rounded());
-            field("reserved", &format!("{}, {memory} memory, {disk} disk", cores(reserved.cpu)));
+            text.field(
+                "reserved",
+                format!("{}, {memory} memory, {disk} disk", cores(reserved.cpu)),
+            );
         }
     }
     // The copy lacks only writes for which no client has an answer.
@@ -217,7 +212,7 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             GrainState::Lost => "it started from a copy",
             _ => "the node failed now",
         };
-        field("lag", &format!("{} of writes would be lost if {event}", span(lag)));
+        text.field("lag", format!("{} of writes would be lost if {event}", span(lag)));
     }
 }
 

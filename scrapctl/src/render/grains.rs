@@ -180,8 +180,3 @@ pub(super) fn copies_cell(status: &GrainStatus, theme: Theme) -> Cell {
     let tone = if copies.iter().any(has_problem) { Tone::Warn } else { Tone::Plain };
     Cell::raw(text.collect::<Vec<_>>().join(", "), raw.collect::<Vec<_>>().join(" ")).tone(tone)
 }
-
-/// Adds an indented line with a name and a value.
-pub(crate) fn field(text: &mut String, name: &str, value: &str) {
-    text.push_str(&format!("  {name:<12}{value}\n"));
-}

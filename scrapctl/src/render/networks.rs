@@ -2,9 +2,8 @@
 
 use scrap_schema::api::{AddressView, NetworkView};
 
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{Theme, Tone, join_names};
+use super::text::{Fields as _, Theme, Tone, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -32,25 +31,21 @@ pub(crate) fn grid(networks: &[NetworkView], theme: Theme) -> Grid {
 pub(crate) fn info(network: &NetworkView, theme: Theme) -> String {
     let mut text = theme.heading(network.metadata.name.as_str());
     let spec = &network.spec;
-    let pools = [("v4", spec.v4), ("v6", spec.v6)];
-    for (word, pool) in pools {
-        if let Some(pool) = pool {
-            field(&mut text, word, &pool.to_string());
-        }
-    }
+    text.optional_field("v4", spec.v4);
+    text.optional_field("v6", spec.v6);
     if !spec.exclude.is_empty() {
-        field(&mut text, "excluded", &join_names(&spec.exclude));
+        text.field("excluded", join_names(&spec.exclude));
     }
     if spec.keep_mac {
-        field(&mut text, "MAC", "moves with each grain");
+        text.field("MAC", "moves with each grain");
     }
     if network.status.grains.is_empty() {
-        field(&mut text, "grains", theme.dash());
+        text.field("grains", theme.dash());
         return text;
     }
     text.push_str(&theme.heading("addresses"));
     for grain in &network.status.grains {
-        field(&mut text, grain.grain.as_str(), &addresses(grain));
+        text.field(grain.grain.as_str(), addresses(grain));
     }
     text
 }

@@ -4,11 +4,10 @@ use scrap_schema::api::{FenceTest, NodeState, NodeStatus, NodeView};
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::node::{DiskFacts, DiskHealth, NodeRole, PoolFacts, PoolState};
 
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
 use super::text::{
-    LocalClock, Theme, Tone, clean, cores, count, join_names, labels, short_span, span,
-    used_and_total,
+    Fields as _, LocalClock, Theme, Tone, clean, cores, count, join_names, labels, short_span,
+    span, used_and_total,
 };
 
 const COLUMNS: &[Column] = &[
@@ -100,45 +99,32 @@ fn row(node: &NodeView, theme: Theme) -> Vec<Cell> {
 }
 
 /// Adds how a node is switched off and on, and its battery.
-fn power_fields(node: &NodeView, clock: &LocalClock, mut field: impl FnMut(&str, &str)) {
-    if let Some(fence) = &node.spec.fence {
-        let FenceSpec { program, timeout, .. } = fence;
-        field(
-            "power",
-            &format!(
-                "cut by {program} within {timeout}; test it with: scrapctl node fence-test {}",
-                node.metadata.name
-            ),
-        );
+fn power_fields(text: &mut String, node: &NodeView, clock: &LocalClock) {
+    if let Some(FenceSpec { program, timeout, .. }) = &node.spec.fence {
+        let test = format!("scrapctl node fence-test {}", node.metadata.name);
+        text.field("power", format!("cut by {program} within {timeout}; test it with: {test}"));
     }
     if let Some(battery) = node.status.battery {
         let left = battery.empty_at.map(|empty_at| empty_at.since(clock.now).rounded());
         let left = left.map_or_else(String::new, |left| format!(", about {left} left"));
-        field("battery", &format!("in use for {}{left}", clock.now.since(battery.since).rounded()));
+        let used = clock.now.since(battery.since).rounded();
+        text.field("battery", format!("in use for {used}{left}"));
     }
-    if let Some(mac) = node.status.facts.mac {
-        field("mac", &mac.to_string());
-    }
+    text.optional_field("mac", node.status.facts.mac);
 }
 
 /// Adds the volumes of a node, and what it offers to grains.
-fn shared_fields(
-    NodeView { status, .. }: &NodeView,
-    theme: Theme,
-    mut field: impl FnMut(&str, &str),
-) {
+fn shared_fields(text: &mut String, status: &NodeStatus, theme: Theme) {
     for (word, all) in [("volumes", &status.volumes), ("directories", &status.directories)] {
         if !all.is_empty() {
-            field(word, &names(all, theme));
+            text.field(word, names(all, theme));
         }
     }
-    if let Some(why) = &status.cannot_write_volumes {
-        field("limit", &clean(why));
-    }
+    text.optional_field("limit", status.cannot_write_volumes.as_deref().map(clean));
     let usable = status.devices.iter().filter(|it| it.device.refused.is_none());
     let devices: Vec<_> = usable.map(|it| clean(&it.source)).collect();
     if !devices.is_empty() {
-        field("devices", &devices.join(", "));
+        text.field("devices", devices.join(", "));
     }
 }
 
@@ -148,32 +134,28 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     let name = theme.paint(Tone::Strong, node.metadata.name.as_str());
     let mut text = format!("{name}  {}\n", theme.paint(tone, &word));
     let (status, facts) = (&node.status, &node.status.facts);
-    let mut field = |word: &str, value: &str| field(&mut text, word, value);
-    if let Some(id) = &node.metadata.id {
-        field("id", &clean(id));
-    }
+    text.optional_field("id", node.metadata.id.as_deref().map(clean));
     if !node.metadata.labels.is_empty() {
-        field("labels", &labels(&node.metadata.labels));
+        text.field("labels", labels(&node.metadata.labels));
     }
-    field("role", &format!("{}, {}", status.role.word(), clean(&status.raft)));
-    field("api", &clean(&status.addresses.api));
-    field("peers", &clean(&status.addresses.peer));
+    text.field("role", format!("{}, {}", status.role.word(), clean(&status.raft)));
+    text.field("api", clean(&status.addresses.api));
+    text.field("peers", clean(&status.addresses.peer));
     let (os, arch, version) = (clean(&facts.os), clean(&facts.arch), clean(&facts.version));
-    field("system", &format!("{os} {arch}, scrapd {version}"));
-    if let Some(created) = node.metadata.created {
-        field("member for", &clock.now.since(created).rounded());
-    }
+    text.field("system", format!("{os} {arch}, scrapd {version}"));
+    text.optional_field(
+        "member for",
+        node.metadata.created.map(|at| clock.now.since(at).rounded()),
+    );
     let rates = node.spec.streams.unwrap_or_default();
     for (word, rate) in [("max rate", rates.max_rate), ("zone rate", rates.max_zone_rate)] {
-        rate.inspect(|rate| field(word, &format!("streams at up to {}/s", rate.rounded())));
+        text.optional_field(word, rate.map(|it| format!("streams at up to {}/s", it.rounded())));
     }
-    power_fields(node, clock, &mut field);
+    power_fields(&mut text, node, clock);
     if let Some(confirmed_by) = &status.off {
-        field("off", &format!("confirmed by {}", clean(&confirmed_by.to_string())));
+        text.field("off", format!("confirmed by {}", clean(&confirmed_by.to_string())));
     }
-    if let Some(silent) = status.silent_ms {
-        field("last report", &format!("{} ago", span(silent)));
-    }
+    text.optional_field("last report", status.silent_ms.map(|ms| format!("{} ago", span(ms))));
     let reserved = &status.reserved;
     let used = status.usage;
     let line = |used: Option<String>, all: String, reserved: String| {
@@ -181,48 +163,41 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
         format!("{used} of {all}, {reserved} reserved")
     };
     let cpu = used.map(|used| used.cpu.to_string());
-    field("cpu", &line(cpu, cores(facts.cpu), reserved.cpu.to_string()));
+    text.field("cpu", line(cpu, cores(facts.cpu), reserved.cpu.to_string()));
     let memory = used.map(|used| used.memory.rounded());
-    field("memory", &line(memory, facts.memory.rounded(), reserved.memory.rounded()));
+    text.field("memory", line(memory, facts.memory.rounded(), reserved.memory.rounded()));
     let disk = used.map(|used| used.disk.rounded());
-    field("disk", &line(disk, facts.disk.rounded(), reserved.disk.rounded()));
-    storage_fields(status, clock, theme, &mut field);
-    field("runs", &names(&Vec::from_iter(&facts.runtimes), theme));
+    text.field("disk", line(disk, facts.disk.rounded(), reserved.disk.rounded()));
+    storage_fields(&mut text, status, clock, theme);
+    text.field("runs", names(&Vec::from_iter(&facts.runtimes), theme));
     let network = facts.network.as_deref().map(clean);
-    field("uplink", network.as_deref().unwrap_or(theme.dash()));
+    text.field("uplink", network.as_deref().unwrap_or(theme.dash()));
     if !facts.second_networks.is_empty() {
-        field("2nd network", &join_names(&facts.second_networks));
+        text.field("2nd network", join_names(&facts.second_networks));
     }
     for problem in status.runtime.iter().chain(&status.network) {
-        field("problem", &theme.paint(Tone::Bad, &clock.localize(problem)));
+        text.field("problem", theme.paint(Tone::Bad, &clock.localize(problem)));
     }
-    field("grains", &names(&status.grains, theme));
-    shared_fields(node, theme, &mut field);
-    field("copies of", &names(&status.copies, theme));
+    text.field("grains", names(&status.grains, theme));
+    shared_fields(&mut text, status, theme);
+    text.field("copies of", names(&status.copies, theme));
     text
 }
 
 /// Adds the pools, the disks and the encryption.
-fn storage_fields(
-    status: &NodeStatus,
-    clock: &LocalClock,
-    theme: Theme,
-    field: &mut impl FnMut(&str, &str),
-) {
-    if let Some(pool) = &status.pool {
-        field("storage", &storage(pool, clock, theme));
-    }
+fn storage_fields(text: &mut String, status: &NodeStatus, clock: &LocalClock, theme: Theme) {
+    text.optional_field("storage", status.pool.as_ref().map(|pool| storage(pool, clock, theme)));
     for pool in &status.pools {
         let (name, dataset, volumes) =
             (&pool.name, clean(&pool.dataset), names(&pool.volumes, theme));
-        field("pool", &format!("{name} ({dataset}): {}", storage(&pool.storage, clock, theme)));
-        field("", &format!("stores {volumes}"));
+        text.field("pool", format!("{name} ({dataset}): {}", storage(&pool.storage, clock, theme)));
+        text.field("", format!("stores {volumes}"));
     }
     let lines = status.disks.iter().flat_map(|disk| disk_lines(disk, clock, theme));
-    lines.enumerate().for_each(|(at, line)| field(if at == 0 { "disks" } else { "" }, &line));
+    lines.enumerate().for_each(|(at, line)| text.field(if at == 0 { "disks" } else { "" }, line));
     if let Some(encryption) = &status.encryption {
-        field("unlocked by", &clean(&encryption.sources.join(", ")));
-        encryption.plain.iter().for_each(|plain| field("unencrypted", &clean(&plain.name)));
+        text.field("unlocked by", clean(&encryption.sources.join(", ")));
+        encryption.plain.iter().for_each(|plain| text.field("unencrypted", clean(&plain.name)));
     }
 }
 

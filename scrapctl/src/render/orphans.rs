@@ -2,9 +2,8 @@
 
 use scrap_schema::api::{ChangeKind, MissingFiles, OrphanDiff, OrphanMount, OrphanView};
 
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean, count, short_size};
+use super::text::{Fields as _, LocalClock, Theme, Tone, clean, count, short_size};
 
 const COLUMNS: &[Column] = &[
     Column::new("ID", "id"),
@@ -37,42 +36,36 @@ pub(crate) fn grid(orphans: &[OrphanView], clock: &LocalClock, theme: Theme) -> 
 
 /// Returns all details of an orphan.
 pub(crate) fn info(orphan: &OrphanView, clock: &LocalClock, theme: Theme) -> String {
-    let mut text = format!("{}\n", theme.paint(Tone::Strong, &clean(&orphan.id)));
-    let mut field = |word: &str, value: &str| field(&mut text, word, value);
+    let mut text = theme.heading(&clean(&orphan.id));
     match &orphan.grain_name {
-        Some(name) => field("grain", name.as_str()),
-        None => field("grain", &format!("{} (deleted)", orphan.grain)),
+        Some(name) => text.field("grain", name.as_str()),
+        None => text.field("grain", format!("{} (deleted)", orphan.grain)),
     }
-    field("node", orphan.node.as_str());
-    field("written in", &format!("epoch {}", orphan.epoch));
+    text.field("node", orphan.node.as_str());
+    text.field("written in", format!("epoch {}", orphan.epoch));
     let written = orphan.written_until.unwrap_or(orphan.head.created);
-    field("last write", &format!("{} at the latest", clock.format_time(written)));
+    text.field("last write", format!("{} at the latest", clock.format_time(written)));
     let (head, taken) = (orphan.head.guid, clock.format_time(orphan.head.created));
-    field("last state", &format!("snapshot {head}, taken {taken}"));
-    match orphan.base {
-        Some(base) => field("in common", &format!("up to snapshot {base}")),
-        None => field("in common", "nothing"),
-    }
-    let newer = orphan.newer.rounded();
-    match orphan.base {
-        Some(_) => field("newer", &format!("about {newer} since the state in common")),
-        None => field("newer", &format!("about {newer}")),
-    }
+    text.field("last state", format!("snapshot {head}, taken {taken}"));
+    let (common, since) = match orphan.base {
+        Some(base) => (format!("up to snapshot {base}"), " since the state in common"),
+        None => ("nothing".to_owned(), ""),
+    };
+    text.field("in common", common);
+    text.field("newer", format!("about {}{since}", orphan.newer.rounded()));
     match orphan.missing {
-        true => field(
+        true => text.field(
             "missing",
-            &format!(
+            format!(
                 "{} does not have the data any more; `scrapctl orphan discard {}` removes the entry",
                 orphan.node,
                 clean(&orphan.id)
             ),
         ),
-        false => field("used", &orphan.used.rounded()),
+        false => text.field("used", orphan.used.rounded()),
     }
-    if let Some(operation) = orphan.operation {
-        field("operation", &format!("{operation} is using it"));
-    }
-    field("kept since", &clock.time_and_ago(orphan.kept));
+    text.optional_field("operation", orphan.operation.map(|id| format!("{id} is using it")));
+    text.field("kept since", clock.time_and_ago(orphan.kept));
     text
 }
 

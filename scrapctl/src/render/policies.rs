@@ -4,9 +4,8 @@ use scrap_schema::api::PolicyView;
 use scrap_schema::spec::{BackupPolicy, FailoverMode};
 use scrap_schema::unit::Span;
 
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{Theme, Tone, clean, count, join_names, short_span};
+use super::text::{Fields as _, Theme, Tone, clean, count, join_names, short_span};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -60,10 +59,9 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
     let spread = replicate.spread.as_ref();
     let spread = spread.map(|label| format!(", spread over `{}`", clean(label)));
     let copies = count(replicate.copies, "copy").replace("copys", "copies");
-    let mut field = |word: &str, value: &str| field(&mut text, word, value);
-    field(
+    text.field(
         "replicate",
-        &format!(
+        format!(
             "{copies}{}, at most {} behind; alarm after {}",
             spread.unwrap_or_default(),
             replicate.every.rounded(),
@@ -71,12 +69,12 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
         ),
     );
     if replicate.is_sync() {
-        field("sync", &super::sync::policy(replicate));
+        text.field("sync", super::sync::policy(replicate));
     }
     let loss = failover.max_data_loss.rounded();
-    field(
+    text.field(
         "failover",
-        &match failover.mode {
+        match failover.mode {
             FailoverMode::Auto if replicate.is_sync() => format!(
                 "automatic if the node is unresponsive for {} and no acknowledged write would be lost",
                 failover.after.rounded()
@@ -89,21 +87,21 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
         },
     );
     let keep = &policy.spec.snapshots;
-    field(
+    text.field(
         "snapshots",
-        &format!(
+        format!(
             "the last {}, one for each of {} hours and {} days",
             keep.keep_last, keep.keep_hourly, keep.keep_daily
         ),
     );
-    field("backups", &policy.spec.backup.as_ref().map_or("none".to_owned(), backups));
+    text.field("backups", policy.spec.backup.as_ref().map_or("none".to_owned(), backups));
     if let Some(budget) = &policy.spec.availability {
-        field("downtime", &format!("at most {} in a month", budget.downtime));
+        text.field("downtime", format!("at most {} in a month", budget.downtime));
     }
     if let Some(window) = &policy.spec.updates {
         let zone =
             window.time_zone.as_deref().unwrap_or(if window.at.offset == 0 { "UTC" } else { "" });
-        field(
+        text.field(
             "updates",
             format!("daily within {} from {} {zone}", window.within, window.at).trim_end(),
         );

@@ -6,9 +6,8 @@ use scrap_schema::codes::FindingCode;
 use scrap_schema::id::Name;
 
 use super::backups::failure_lines;
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
-use super::text::{LocalClock, Theme, Tone, clean, count, hint, join_names};
+use super::text::{Fields as _, LocalClock, Theme, Tone, clean, count, hint, join_names};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -75,35 +74,35 @@ pub(crate) fn info(target: &TargetView, clock: &LocalClock, theme: Theme) -> Str
     let (status, (state, tone)) = (&target.status, state(target));
     let name = theme.paint(Tone::Strong, target.metadata.name.as_str());
     let mut text = format!("{name}  {}\n", theme.paint(tone, &clean(&state)));
-    field(&mut text, kind(target), &clean(&location(target)));
-    field(&mut text, "node", target.spec.node.as_ref().map_or("any", Name::as_str));
+    text.field(kind(target), clean(&location(target)));
+    text.field("node", target.spec.node.as_ref().map_or("any", Name::as_str));
     let newest = status
         .last_backup
         .map(|at| format!(", the newest one {}", clock.ago(at)))
         .unwrap_or_default();
-    field(&mut text, "content", &format!("{}{newest}", count(status.backups, "backup")));
+    text.field("content", format!("{}{newest}", count(status.backups, "backup")));
     let pruned = status.maintained.filter(|_| target.spec.permits_deletion());
-    field(&mut text, "pruned", &pruned.map_or("never".to_owned(), |at| clock.ago(at)));
+    text.field("pruned", pruned.map_or("never".to_owned(), |at| clock.ago(at)));
     if status.verifications.is_empty() {
-        field(&mut text, "verified", "never");
+        text.field("verified", "never");
     }
     for Verification { disk, at, damage, failure, .. } in &status.verifications {
         let disk = disk.as_ref().map(|disk| format!(" (disk {disk})")).unwrap_or_default();
         let when = at.map_or("never".to_owned(), |at| clock.ago(at));
-        field(&mut text, "verified", &format!("{when}{disk}"));
+        text.field("verified", format!("{when}{disk}"));
         if let Some(damage) = damage {
-            field(&mut text, "damage", &clean(&damage.what));
+            text.field("damage", clean(&damage.what));
             text.extend(damage.hint.iter().map(|advice| hint(advice, theme)));
         }
         text.extend(failure.iter().map(|it| failure_lines("not verified", it, clock, theme)));
     }
     for notice in &status.notices {
-        field(&mut text, "warning", &clean(&notice.message));
+        text.field("warning", clean(&notice.message));
         text.extend(notice.hint.iter().map(|advice| hint(advice, theme)));
     }
     if !status.failing.is_empty() {
         let grains = join_names(&status.failing);
-        field(&mut text, "failing", &format!("backups of {grains}: `scrapctl status` shows why"));
+        text.field("failing", format!("backups of {grains}: `scrapctl status` shows why"));
     }
     text.extend(
         status.failure.iter().map(|failure| failure_lines("failing", failure, clock, theme)),

@@ -2,10 +2,9 @@
 
 use scrap_schema::api::TemplateView;
 
-use super::grains::field;
 use super::grid::{Cell, Column, Grid};
 use super::nodes::names;
-use super::text::{LocalClock, Theme, Tone, clean, short_size};
+use super::text::{Fields as _, LocalClock, Theme, Tone, clean, short_size};
 
 const COLUMNS: &[Column] = &[
     Column::new("NAME", "name"),
@@ -45,21 +44,16 @@ pub(crate) fn grid(templates: &[TemplateView], clock: &LocalClock, theme: Theme)
 pub(crate) fn info(template: &TemplateView, clock: &LocalClock, theme: Theme) -> String {
     let (metadata, status) = (&template.metadata, &template.status);
     let mut text = theme.heading(metadata.name.as_str());
-    let mut field = |word: &str, value: &str| field(&mut text, word, value);
-    if let Some(description) = &status.description {
-        field("about", &clean(description));
-    }
-    if let Some(id) = &metadata.id {
-        field("id", &clean(id));
-    }
-    field("system", &format!("{} {}", clean(&status.os), clean(&status.arch)));
-    field("size", &status.size.rounded());
-    field("snapshot", &status.guid.to_string());
+    text.optional_field("about", status.description.as_deref().map(clean));
+    text.optional_field("id", metadata.id.as_deref().map(clean));
+    text.field("system", format!("{} {}", clean(&status.os), clean(&status.arch)));
+    text.field("size", status.size.rounded());
+    text.field("snapshot", status.guid);
     if let Some(created) = metadata.created {
         let from = status.origin.as_ref().map_or(String::new(), |node| format!(" on {node}"));
-        field("imported", &format!("{}{from}", clock.time_and_ago(created)));
+        text.field("imported", format!("{}{from}", clock.time_and_ago(created)));
     }
-    field("nodes", &names(&status.nodes, theme));
-    field("grains", &names(&status.grains, theme));
+    text.field("nodes", names(&status.nodes, theme));
+    text.field("grains", names(&status.grains, theme));
     text
 }

@@ -1,5 +1,6 @@
 //! Formats short texts: escaped strings, sizes, ages, times and colours.
 
+use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use anstyle::{AnsiColor, Style};
@@ -128,6 +129,25 @@ impl LocalClock {
     /// Returns the time since a moment for a table, such as `3m`.
     pub(crate) fn age(&self, at: Timestamp) -> String {
         short_span(self.now.since(at).ms())
+    }
+}
+
+/// A text with the details of an object, one on each line.
+pub(crate) trait Fields {
+    /// Adds an indented line with a name and a value.
+    fn field(&mut self, name: &str, value: impl Display);
+
+    /// Adds such a line if there is a value.
+    fn optional_field(&mut self, name: &str, value: Option<impl Display>) {
+        if let Some(value) = value {
+            self.field(name, value);
+        }
+    }
+}
+
+impl Fields for String {
+    fn field(&mut self, name: &str, value: impl Display) {
+        self.push_str(&format!("  {name:<12}{value}\n"));
     }
 }
 

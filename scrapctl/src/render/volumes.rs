@@ -5,7 +5,9 @@ use scrap_schema::spec::ChildVolume;
 
 use super::grains;
 use super::grid::{Cell, Column, Grid};
-use super::text::{Theme, Tone, clean, join_names, labels, short_size, used_and_total};
+use super::text::{
+    Fields as _, Theme, Tone, clean, join_names, labels, short_size, used_and_total,
+};
 
 static COLUMNS: [Column; 10] = [
     Column::new("NAME", "name"),
@@ -50,7 +52,7 @@ pub(crate) fn grid(volumes: &[VolumeView], theme: Theme) -> Grid {
 
 fn users(all: &[VolumeUser]) -> String {
     let user = |it: &VolumeUser| format!("{}{}", it.grain, if it.read_only { " (ro)" } else { "" });
-    all.iter().map(user).collect::<Vec<_>>().join(", ")
+    join_names(all.iter().map(user))
 }
 
 /// Returns the name of a child with its place in the parent.
@@ -60,20 +62,15 @@ pub(crate) fn child(ChildVolume { name, path, .. }: &ChildVolume) -> String {
 }
 
 /// Adds the volumes and devices of a grain, the users of a volume, and their group.
-pub(super) fn shared_facts(
-    field: &mut impl FnMut(&str, &str),
-    GrainView { spec, status, .. }: &GrainView,
-) {
-    spec.pool().iter().for_each(|pool| field("prefers pool", pool.as_str()));
+pub(super) fn shared_facts(text: &mut String, GrainView { spec, status, .. }: &GrainView) {
+    text.optional_field("prefers pool", spec.pool());
     if let Some(adopt) = spec.adoption() {
-        field("adopted", &format!("dataset {} of node {}", clean(&adopt.dataset), adopt.node));
+        text.field("adopted", format!("dataset {} of node {}", clean(&adopt.dataset), adopt.node));
     }
-    status.children.iter().for_each(|it| field("child", &child(it)));
+    status.children.iter().for_each(|it| text.field("child", child(it)));
     if spec.is_volume() {
-        field(
-            "mounted by",
-            &if status.used_by.is_empty() { "no grain".to_owned() } else { users(&status.used_by) },
-        );
+        let users = users(&status.used_by);
+        text.field("mounted by", if users.is_empty() { "no grain" } else { &users });
     }
     for mount in &spec.volumes {
         let details = [
@@ -83,21 +80,17 @@ pub(super) fn shared_facts(
             mount.group.map(|group| format!(", group {group}")),
         ];
         let details: String = details.into_iter().flatten().collect();
-        field(
-            if mount.name.is_some() { "volume" } else { "directory" },
-            &format!("{}{details}", mount.source()),
-        );
+        let kind = if mount.name.is_some() { "volume" } else { "directory" };
+        text.field(kind, format!("{}{details}", mount.source()));
     }
     if !status.group.is_empty() {
-        field("moves with", &join_names(&status.group));
+        text.field("moves with", join_names(&status.group));
     }
     for device in &status.devices {
         let optional = if device.optional { ", optional" } else { "" };
         let problem =
             device.problem.as_ref().map(|why| format!("; missing: {why}")).unwrap_or_default();
-        field(
-            "device",
-            &clean(&format!("{} at {}{optional}{problem}", device.source, device.path)),
-        );
+        let line = format!("{} at {}{optional}{problem}", device.source, device.path);
+        text.field("device", clean(&line));
     }
 }
