@@ -68,11 +68,11 @@ fn network_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let (spec, status) = (&grain.spec, &grain.status);
     if let Some(network) = &spec.network {
         let mac = status.mac.as_deref().map_or(String::new(), |mac| format!(", {}", clean(mac)));
-        let addresses = join(status.address, status.address6);
+        let addresses = join(status.address, status.address6, " ");
         text.field("address", format!("{addresses} ({}{mac})", network.name));
     }
     if let Some(network) = &spec.second_network {
-        let addresses = join(status.second_address, status.second_address6);
+        let addresses = join(status.second_address, status.second_address6, " ");
         text.field("2nd address", format!("{addresses} ({})", network.name));
     }
     for route in &status.routes {

@@ -128,13 +128,14 @@ pub(super) fn state_cell(grain: &GrainView) -> Cell {
 /// Returns the addresses of a grain in both networks, separated by a space.
 fn addresses(grain: &GrainView) -> String {
     let status = &grain.status;
-    let first = join(status.address, status.address6);
-    format!("{first} {}", join(status.second_address, status.second_address6)).trim().to_owned()
+    let first = join(status.address, status.address6, " ");
+    let second = join(status.second_address, status.second_address6, " ");
+    format!("{first} {second}").trim().to_owned()
 }
 
-pub(super) fn join(v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> String {
+pub(super) fn join(v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>, separator: &str) -> String {
     let v4 = v4.map(|address| address.to_string());
-    v4.into_iter().chain(v6.map(|address| address.to_string())).collect::<Vec<_>>().join(" ")
+    Vec::from_iter(v4.into_iter().chain(v6.map(|address| address.to_string()))).join(separator)
 }
 
 /// Returns whether the copies are as new as the policy requires. `None`: this is unknown, or only nodes for more copies

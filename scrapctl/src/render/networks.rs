@@ -1,7 +1,8 @@
 //! Formats networks as a table and with all details.
 
-use scrap_schema::api::{AddressView, NetworkView};
+use scrap_schema::api::NetworkView;
 
+use super::grains::join;
 use super::grid::{Cell, Column, Grid};
 use super::text::{Fields as _, Theme, Tone, join_names};
 
@@ -45,13 +46,7 @@ pub(crate) fn info(network: &NetworkView, theme: Theme) -> String {
     }
     text.push_str(&theme.heading("addresses"));
     for grain in &network.status.grains {
-        text.field(grain.grain.as_str(), addresses(grain));
+        text.field(grain.grain.as_str(), join(grain.address, grain.address6, ", "));
     }
     text
-}
-
-fn addresses(grain: &AddressView) -> String {
-    let v4 = grain.address.map(|address| address.to_string());
-    let v6 = grain.address6.map(|address| address.to_string());
-    v4.into_iter().chain(v6).collect::<Vec<_>>().join(", ")
 }
