@@ -198,11 +198,9 @@ fn add_usage(text: &mut String, grain: &GrainView, clock: &LocalClock) {
             text.field("restarts", format!("{}{}", used.restarts, others.unwrap_or_default()));
         }
         None => {
+            let cpu = cores(reserved.cpu);
             let (memory, disk) = (reserved.memory.rounded(), reserved.disk.rounded());
-            text.field(
-                "reserved",
-                format!("{}, {memory} memory, {disk} disk", cores(reserved.cpu)),
-            );
+            text.field("reserved", format!("{cpu}, {memory} memory, {disk} disk"));
         }
     }
     // The copy lacks only writes for which no client has an answer.

@@ -143,10 +143,8 @@ pub(crate) fn info(node: &NodeView, clock: &LocalClock, theme: Theme) -> String 
     text.field("peers", clean(&status.addresses.peer));
     let (os, arch, version) = (clean(&facts.os), clean(&facts.arch), clean(&facts.version));
     text.field("system", format!("{os} {arch}, scrapd {version}"));
-    text.optional_field(
-        "member for",
-        node.metadata.created.map(|at| clock.now.since(at).rounded()),
-    );
+    let age = node.metadata.created.map(|created| clock.now.since(created).rounded());
+    text.optional_field("member for", age);
     let rates = node.spec.streams.unwrap_or_default();
     for (word, rate) in [("max rate", rates.max_rate), ("zone rate", rates.max_zone_rate)] {
         text.optional_field(word, rate.map(|it| format!("streams at up to {}/s", it.rounded())));

@@ -1,7 +1,7 @@
 //! Formats policies as a table and with all details.
 
 use scrap_schema::api::PolicyView;
-use scrap_schema::spec::{BackupPolicy, FailoverMode};
+use scrap_schema::spec::{BackupPolicy, FailoverMode, Policy};
 use scrap_schema::unit::Span;
 
 use super::grid::{Cell, Column, Grid};
@@ -54,7 +54,7 @@ pub(crate) fn grid(policies: &[PolicyView], theme: Theme) -> Grid {
 
 /// Returns all details of a policy, in sentences.
 pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
-    let (replicate, failover) = (&policy.spec.replicate, &policy.spec.failover);
+    let replicate = &policy.spec.replicate;
     let mut text = theme.heading(policy.metadata.name.as_str());
     let spread = replicate.spread.as_ref();
     let spread = spread.map(|label| format!(", spread over `{}`", clean(label)));
@@ -71,21 +71,7 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
     if replicate.is_sync() {
         text.field("sync", super::sync::policy(replicate));
     }
-    let loss = failover.max_data_loss.rounded();
-    text.field(
-        "failover",
-        match failover.mode {
-            FailoverMode::Auto if replicate.is_sync() => format!(
-                "automatic if the node is unresponsive for {} and no acknowledged write would be lost",
-                failover.after.rounded()
-            ),
-            FailoverMode::Auto => format!(
-                "automatic if the node is unresponsive for {} and at most {loss} of writes would be lost",
-                failover.after.rounded()
-            ),
-            FailoverMode::Manual => "only manually, with `scrapctl failover GRAIN`".to_owned(),
-        },
-    );
+    text.field("failover", failover(&policy.spec));
     let keep = &policy.spec.snapshots;
     text.field(
         "snapshots",
@@ -107,6 +93,16 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
         );
     }
     text
+}
+
+fn failover(Policy { replicate, failover, .. }: &Policy) -> String {
+    let loss = match failover.mode {
+        FailoverMode::Manual => return "only manually, with `scrapctl failover GRAIN`".to_owned(),
+        FailoverMode::Auto if replicate.is_sync() => "no acknowledged write".to_owned(),
+        FailoverMode::Auto => format!("at most {} of writes", failover.max_data_loss.rounded()),
+    };
+    let after = failover.after.rounded();
+    format!("automatic if the node is unresponsive for {after} and {loss} would be lost")
 }
 
 fn backups(policy: &BackupPolicy) -> String {
