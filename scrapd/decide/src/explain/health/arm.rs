@@ -38,7 +38,7 @@ pub fn disarming(input: &ViewInput<'_>) -> Vec<Name> {
         let report = input.observed.report(owner, grain.id);
         let run = report.and_then(|report| report.run.as_ref());
         // Only the leader has the reports of the nodes.
-        let is_unknown = input.raft.leads && !input.has_full_report(owner);
+        let is_unknown = input.raft.leads && !input.observed.has_full_report(owner);
         !input.cluster.needs_lease(grain)
             && (grain.armed || is_unknown || run.is_some_and(|run| run.armed))
     };

@@ -84,7 +84,7 @@ fn nodes_without_report(input: &ViewInput<'_>) -> BTreeSet<NodeId> {
         return BTreeSet::new();
     }
     let online = input.cluster.online_nodes();
-    online.map(|node| node.id).filter(|node| !input.has_full_report(*node)).collect()
+    online.map(|node| node.id).filter(|node| !input.observed.has_full_report(*node)).collect()
 }
 
 /// Returns whether a grain responds, as far as this node knows.

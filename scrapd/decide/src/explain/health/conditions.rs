@@ -237,7 +237,7 @@ fn unknown_condition(input: &ViewInput<'_>, grain: &Grain) -> Option<ConditionRe
         let message = "this node is not the leader; only the leader has the reports of the nodes";
         return Some(unknown(Reason::NotTheLeader, message));
     }
-    if !input.has_full_report(owner) {
+    if !input.observed.has_full_report(owner) {
         let message = format!("{} has not reported to this leader yet", input.node_label(owner));
         return Some(unknown(Reason::NotHeardYet, message));
     }

@@ -115,7 +115,7 @@ fn answering_state(input: &ViewInput<'_>, grain: &Grain, owner: NodeId) -> Grain
         Some(_) => GrainState::Running,
         None if start_obstacle(input.cluster, grain).is_some() => GrainState::Starting,
         // The owner's report is complete, and does not contain processes of this grain.
-        None if input.has_full_report(owner) && !input.is_older_than_start(grain) => {
+        None if input.observed.has_full_report(owner) && !input.is_older_than_start(grain) => {
             GrainState::Unhealthy
         }
         None => GrainState::Running,

@@ -192,11 +192,6 @@ impl<'a> ViewInput<'a> {
         self.cluster.is_online(node)
     }
 
-    /// Returns whether this node has a complete report of another node.
-    pub(super) fn has_full_report(&self, node: NodeId) -> bool {
-        self.observed.has_full_report(node)
-    }
-
     /// Returns for how long the owner of a grain can have written what a failover to the copy on `node` would lose.
     /// `None`: there is no copy, or the owner has not checked it since its return.
     #[must_use]

@@ -42,7 +42,7 @@ pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
 fn copies_with_data(input: &ViewInput<'_>, grain: &Grain) -> BTreeSet<NodeId> {
     let is_empty = |node: NodeId| {
         let data = input.observed.report(node, grain.id).and_then(|report| report.data.as_ref());
-        input.has_full_report(node) && data.is_none_or(|data| data.head.is_none())
+        input.observed.has_full_report(node) && data.is_none_or(|data| data.head.is_none())
     };
     grain.standbys.iter().copied().filter(|node| !is_empty(*node)).collect()
 }
