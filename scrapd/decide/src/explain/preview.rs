@@ -271,19 +271,18 @@ pub fn confirmed_off(
     let after = state_after(view.cluster, view.now, command)?;
     let view = PlannerInput { cluster: &after, ..view };
     let mut loads = Loads::of(&after, view.observed, None);
-    let (mut preview, mut chosen) = (DryRun::default(), Promotions::new());
+    let (mut chosen, mut loss) = (Promotions::new(), None);
     let name = after.node_name(node);
-    preview
-        .steps
-        .push(format!("treat node {name} as off at once, without waiting for a fencing countdown"));
+    let mut steps =
+        vec![format!("treat node {name} as off at once, without waiting for a fencing countdown")];
     for grain in after.grains.values().filter(|grain| grain.owner == Some(node)) {
-        let step = preview_grain_failover(view, grain, &mut loads, &mut chosen, &mut preview.loss);
-        preview.steps.push(after.with_nouns(&step));
+        let step = preview_grain_failover(view, grain, &mut loads, &mut chosen, &mut loss);
+        steps.push(after.with_nouns(&step));
     }
-    preview.steps.push(format!(
+    steps.push(format!(
         "when node {name} is back, do not start grains there that have failed over, and keep their newer data as orphans"
     ));
-    Ok(preview)
+    Ok(DryRun { steps, loss, ..DryRun::default() })
 }
 
 /// Describes what happens to a grain whose owner is off. `chosen` has the copies of the groups so far, and `loss`
@@ -376,7 +375,7 @@ pub fn without_room(cluster: &Cluster) -> Vec<(&Grain, String)> {
 pub fn drain(view: PlannerInput<'_>, node: NodeId) -> DryRun {
     let cluster = view.cluster;
     let name = cluster.node_name(node);
-    let mut preview = DryRun::default();
+    let (mut steps, mut refused) = (Vec::new(), None);
     // The node counts as cordoned, so that nothing is planned onto it.
     let mut drained = cluster.clone();
     if let Some(node) = drained.nodes.get_mut(&node) {
@@ -398,25 +397,23 @@ pub fn drain(view: PlannerInput<'_>, node: NodeId) -> DryRun {
                 let members = cluster.moved_with(grain);
                 members.iter().for_each(|it| loads.will_run(to, it));
                 let to = cluster.node_name(to);
-                preview.steps.push(format!("move {} to node {to}", titles(&members)));
+                steps.push(format!("move {} to node {to}", titles(&members)));
             }
             Err(why) => {
                 let step = format!("grain {} waits: {why}", grain.name);
-                preview.refused.get_or_insert_with(|| step.clone());
-                preview.steps.push(step);
+                refused.get_or_insert_with(|| step.clone());
+                steps.push(step);
             }
         }
     }
     let copies = cluster.grains.values().filter(|grain| grain.standbys.contains(&node)).count();
     if copies > 0 {
         let copies = count(copies, "copy");
-        preview
-            .steps
+        steps
             .push(format!("replace {copies} on this node with copies on other nodes, if possible"));
     }
-    preview.steps.push(format!("place no grains on node {name} until it is undrained"));
-    preview.waits = preview.refused.is_some();
-    preview
+    steps.push(format!("place no grains on node {name} until it is undrained"));
+    DryRun { steps, waits: refused.is_some(), refused, ..DryRun::default() }
 }
 
 #[cfg(test)]
