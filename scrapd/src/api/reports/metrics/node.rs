@@ -129,13 +129,9 @@ fn add_disks(metrics: &mut Exposition, node: &str, disks: &[DiskFacts]) {
         let id = disk.id.as_str();
         sample([("node", node), ("disk", id), ("model", model), ("serial", serial), last], value)
     };
-    let states = [
-        ("good", DiskHealth::Good),
-        ("failing", DiskHealth::Failing),
-        ("unknown", DiskHealth::Unknown),
-    ];
+    let states = [DiskHealth::Good, DiskHealth::Failing, DiskHealth::Unknown];
     let states = disks.iter().flat_map(|disk| {
-        states.map(|(word, it)| labelled(disk, ("state", word), u64::from(it == disk.health)))
+        states.map(|it| labelled(disk, ("state", &it.to_string()), u64::from(it == disk.health)))
     });
     metrics.gauge("scrap_disk_health", "1 for the health of the disk", states);
     let errors = disks.iter().flat_map(|disk| {
