@@ -25,13 +25,12 @@ pub(crate) fn grain(input: &ViewInput<'_>, grain: &Grain) -> GrainView {
         api_version: API_VERSION.to_owned(),
         kind: "Grain".to_owned(),
         metadata: MetadataView {
-            name: grain.name.clone(),
             id: Some(grain.id.to_string()),
             labels: grain.labels.clone(),
             annotations: grain.annotations.clone(),
             created: Some(grain.created),
-            modify_index: grain.modified,
             generation: Some(grain.generation),
+            ..MetadataView::plain(&grain.name, grain.modified)
         },
         spec: grain.spec.clone(),
         status: status(input, grain),

@@ -93,15 +93,13 @@ fn copy_progress(input: &ViewInput<'_>, grain: &Grain, phase: Phase) -> Option<P
         true => "last round".to_owned(),
         false => format!("round {}", copy.rounds.saturating_add(1)),
     };
-    let text = match (bytes, total) {
-        (Some(bytes), Some(total)) => {
-            format!("{round} to {name}: {} of {}", bytes.rounded(), total.rounded())
-        }
-        _ => format!("{round} to {name}: {} left", copy.pending.rounded()),
+    let amount = match copy.sending {
+        Some((bytes, total)) => format!("{} of {}", bytes.rounded(), total.rounded()),
+        None => format!("{} left", copy.pending.rounded()),
     };
     let forecast = forecast_downtime(input.cluster, input.observed, grain, Some(to));
     Some(Progress {
-        text,
+        text: format!("{round} to {name}: {amount}"),
         bytes,
         total_bytes: total,
         rate: Some(copy.rate).filter(|rate| rate.get() > 0),
