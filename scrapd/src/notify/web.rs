@@ -117,13 +117,8 @@ fn fill(template: Value, message: &Notification) -> Value {
     match template {
         Value::String(text) => {
             let mut pieces = text.split('{');
-            pieces
-                .next()
-                .map(str::to_owned)
-                .into_iter()
-                .chain(pieces.map(filled))
-                .collect::<String>()
-                .into()
+            let start = pieces.next().unwrap_or_default();
+            Value::String(start.to_owned() + &pieces.map(filled).collect::<String>())
         }
         Value::Array(items) => items.into_iter().map(|it| fill(it, message)).collect(),
         Value::Object(fields) => {
