@@ -238,7 +238,8 @@ async fn secrets_of(
     Path((grain, applied)): Path<(String, u64)>,
 ) -> Answer {
     let grain = authorize_secrets(&local, caller, &grain, applied).await?;
-    let opened = secrets::open(&local.certificates, grain).map_err(conflict)?;
+    let opened = secrets::open(&local.certificates, grain)
+        .map_err(|why| reject(StatusCode::CONFLICT, why))?;
     let no_key = "this node does not have the CA key, which decrypts secrets";
     Ok(Json(opened.ok_or_else(|| reject(StatusCode::CONFLICT, no_key))?).into_response())
 }

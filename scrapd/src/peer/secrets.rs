@@ -11,46 +11,20 @@ use std::path::PathBuf;
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::runtime::secrets::SecretsDir;
 use scrap_schema::id::{GrainId, Name};
-use thiserror::Error;
 
 use super::certificates::CertificateManager;
 use crate::logging::chain;
 use crate::peer::messages::DecryptedSecrets;
 use crate::trust::TrustError;
 
-/// Why a grain does not get its secrets.
-#[derive(Debug, Error)]
-pub enum SecretError {
-    /// The secret does not exist any more.
-    #[error("there is no secret `{0}`")]
-    Missing(Name),
-    /// The key that encrypted the secret is lost.
-    #[error(
-        "cannot decrypt secret `{0}`: the cluster has lost the key that encrypted it. Set it again: `scrapctl secret set {0}`"
-    )]
-    Lost(Name),
-    /// No node with the CA key answers.
-    #[error("cannot get the secrets of the grain from a node with the CA key: {0}")]
-    NoKeyHolder(String),
-    /// The keys of this node cannot be read.
-    #[error("the keys of this node cannot be read")]
-    Keys(#[source] TrustError),
-    /// The secrets cannot be written to memory.
-    #[error("cannot store the secrets in memory")]
-    Place(#[source] std::io::Error),
-}
-
 /// Returns the encrypted secrets of a grain from the replicated state. They include that of an update, in which the
 /// supervisor finds out which services change.
-fn encrypted_secrets(
-    cluster: &Cluster,
-    grain: GrainId,
-) -> Result<Vec<(Name, String)>, SecretError> {
+fn encrypted_secrets(cluster: &Cluster, grain: GrainId) -> Result<Vec<(Name, String)>, String> {
     let Some(grain) = cluster.grains.get(&grain) else { return Ok(Vec::new()) };
     let next = grain.app.pending.iter().flat_map(|it| &it.version.secret);
     let sealed = |name: Name| match cluster.secrets.get(&name) {
         Some(secret) => Ok((name, secret.sealed.clone())),
-        None => Err(SecretError::Missing(name)),
+        None => Err(format!("there is no secret `{name}`")),
     };
     grain.spec.secrets.iter().chain(next).cloned().map(sealed).collect()
 }
@@ -62,14 +36,16 @@ fn encrypted_secrets(
 pub fn open(
     certificates: &CertificateManager,
     grain: GrainId,
-) -> Result<Option<DecryptedSecrets>, SecretError> {
-    let Some(sealer) = certificates.files.sealer().map_err(SecretError::Keys)? else {
-        return Ok(None);
-    };
+) -> Result<Option<DecryptedSecrets>, String> {
+    let unreadable =
+        |error: TrustError| format!("the keys of this node cannot be read: {}", chain(&error));
+    let Some(sealer) = certificates.files.sealer().map_err(unreadable)? else { return Ok(None) };
     let sealed = certificates.consensus.read(|cluster| encrypted_secrets(cluster, grain))?;
     let open = |(name, sealed): (Name, String)| match sealer.open(&name, &sealed) {
         Some(secret) => Ok((name, secret)),
-        None => Err(SecretError::Lost(name)),
+        None => Err(format!(
+            "cannot decrypt secret `{name}`: the cluster has lost the key that encrypted it. Set it again: `scrapctl secret set {name}`"
+        )),
     };
     sealed.into_iter().map(open).collect::<Result<_, _>>().map(Some)
 }
@@ -84,8 +60,9 @@ pub async fn deliver(
     place: &SecretsDir,
     grain: GrainId,
     owner: Option<u32>,
-) -> Result<PathBuf, SecretError> {
-    place.write_grain(grain, owner, &fetch(certificates, grain).await?).map_err(SecretError::Place)
+) -> Result<PathBuf, String> {
+    let written = place.write_grain(grain, owner, &fetch(certificates, grain).await?);
+    written.map_err(|error| format!("cannot store the secrets in memory: {}", chain(&error)))
 }
 
 /// Returns the secrets of a grain that this node owns. A node without the CA key gets them from another one.
@@ -95,7 +72,7 @@ pub async fn deliver(
 pub async fn fetch(
     certificates: &CertificateManager,
     grain: GrainId,
-) -> Result<DecryptedSecrets, SecretError> {
+) -> Result<DecryptedSecrets, String> {
     if let Some(secrets) = open(certificates, grain)? {
         return Ok(secrets);
     }
@@ -106,5 +83,5 @@ pub async fn fetch(
             Err(error) => last = chain(&error),
         }
     }
-    Err(SecretError::NoKeyHolder(last))
+    Err(format!("cannot get the secrets of the grain from a node with the CA key: {last}"))
 }

@@ -105,7 +105,7 @@ pub(super) async fn secret(
     });
     let Some(name) = name else { return Ok(None) };
     let all = crate::peer::secrets::fetch(&api.daemon.certificates, grain).await;
-    Ok(all.map_err(|error| ApiError::unavailable(chain(&error)))?.remove(&name))
+    Ok(all.map_err(ApiError::unavailable)?.remove(&name))
 }
 
 /// Takes the locks of all actions that start the grain or use its present files.
