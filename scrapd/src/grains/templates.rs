@@ -53,17 +53,11 @@ pub struct Import {
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// This node cannot store templates.
-    #[error("this node cannot store templates: {why}")]
-    Unsupported {
-        /// The missing feature.
-        why: String,
-    },
-    /// The archive is damaged, or contains entries that a template must not contain.
-    #[error("the archive is refused: {why}")]
-    Archive {
-        /// The error, and the entry that contains it.
-        why: String,
-    },
+    #[error("this node cannot store templates: its grains do not run in containers or jails")]
+    Unsupported,
+    /// The archive is damaged, or contains entries that a template must not contain. The text names the entry.
+    #[error("the archive is refused: {0}")]
+    Archive(String),
     /// The archive contains no complete system.
     #[error("the archive is refused: {why}")]
     Unusable {
@@ -73,11 +67,8 @@ pub enum ImportError {
         hint: &'static str,
     },
     /// The archive exceeds the limits for templates, or the free space.
-    #[error("the template does not fit: {why}")]
-    TooLarge {
-        /// Which limit.
-        why: String,
-    },
+    #[error("the template does not fit: {0}")]
+    TooLarge(String),
     /// The connection was interrupted.
     #[error("the upload of the archive was interrupted")]
     Broke,
@@ -86,19 +77,15 @@ pub enum ImportError {
     Refused(#[from] Refusal),
     /// Any other error.
     #[error("cannot write the template")]
-    Failed {
-        /// The cause.
-        #[source]
-        source: BoxError,
-    },
+    Failed(#[source] BoxError),
 }
 
 impl From<DatasetError> for ImportError {
     fn from(error: DatasetError) -> Self {
         if matches!(error.cause, Cause::NoSpace) {
-            return Self::TooLarge { why: chain(&error) };
+            return Self::TooLarge(chain(&error));
         }
-        Self::Failed { source: error.into() }
+        Self::Failed(error.into())
     }
 }
 
@@ -112,11 +99,11 @@ impl From<ArchiveError> for ImportError {
         match error {
             ArchiveError::Damaged(source) if is_disconnect(&source) => Self::Broke,
             ArchiveError::Damaged(_) | ArchiveError::Empty | ArchiveError::BadEntry { .. } => {
-                Self::Archive { why }
+                Self::Archive(why)
             }
-            ArchiveError::TooLarge(_) | ArchiveError::TooMany(_) => Self::TooLarge { why },
-            ArchiveError::Write { ref source, .. } if is_full(source) => Self::TooLarge { why },
-            ArchiveError::Write { .. } => Self::Failed { source: error.into() },
+            ArchiveError::TooLarge(_) | ArchiveError::TooMany(_) => Self::TooLarge(why),
+            ArchiveError::Write { ref source, .. } if is_full(source) => Self::TooLarge(why),
+            ArchiveError::Write { .. } => Self::Failed(error.into()),
         }
     }
 }
@@ -152,10 +139,7 @@ pub async fn import(
     import: Import,
     archive: BodyDataStream,
 ) -> Result<TemplateId, ImportError> {
-    let Some(own_os) = facts::runtime_kind(runtime).runs_systems_of() else {
-        let why = "its grains do not run in containers or jails".to_owned();
-        return Err(ImportError::Unsupported { why });
-    };
+    let own_os = facts::runtime_kind(runtime).runs_systems_of().ok_or(ImportError::Unsupported)?;
     let template = TemplateId(uuid::Uuid::now_v7().as_u128());
     // A separate task, so that the import finishes or cleans up even if the client disconnects.
     let local = local.clone();
@@ -169,7 +153,7 @@ pub async fn import(
         let sealed = store_archive(&local, template, archive, (own_os, arch)).await;
         add_or_remove(&local, template, import, sealed).await.map(|()| template)
     });
-    work.await.unwrap_or_else(|error| Err(ImportError::Failed { source: error.into() }))
+    work.await.unwrap_or_else(|error| Err(ImportError::Failed(error.into())))
 }
 
 /// Seals a template whose files come from a backup, and adds it to the cluster. Removes it if that or the writing has
@@ -224,7 +208,7 @@ async fn add_or_remove(
     // The agent must have a record of the template before the cluster has one. Otherwise it would immediately report
     // the template as missing here.
     local.agent.with(|state| state.apply_update(Update::Template(template, Some(guid))));
-    let unknown = |error: ProposeError| ImportError::Failed { source: error.into() };
+    let unknown = |error: ProposeError| ImportError::Failed(error.into());
     let committed = local.consensus.propose(proposal).await.map_err(unknown)?;
     if let Err(refusal) = committed.outcome {
         local.agent.with(|state| state.apply_update(Update::Template(template, None)));
@@ -257,8 +241,8 @@ async fn store_archive(
     if os == LINUX {
         let noted = local.host.runtime.record_attributes(&folder, IDS_DEFAULT).await;
         noted.map_err(|cause| match cause {
-            cause @ RuntimeCause::NotReady { .. } => ImportError::Archive { why: chain(&cause) },
-            cause => ImportError::Failed { source: cause.into() },
+            cause @ RuntimeCause::NotReady { .. } => ImportError::Archive(chain(&cause)),
+            cause => ImportError::Failed(cause.into()),
         })?;
     }
     let guid = local.host.datasets.seal_template(template, clock::wall()).await?.guid;
@@ -282,7 +266,7 @@ async fn unpack(
     let stream = Box::pin(stream);
     let input = SyncIoBridge::new(StreamReader::new(stream));
     let work = tokio::task::spawn_blocking(move || image::unpack(input, &folder, &arch));
-    let unpacked = work.await.map_err(|error| ImportError::Failed { source: error.into() })?;
+    let unpacked = work.await.map_err(|error| ImportError::Failed(error.into()))?;
     Ok(unpacked?)
 }
 

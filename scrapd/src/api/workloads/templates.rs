@@ -105,18 +105,18 @@ impl From<ImportError> for ApiError {
     fn from(error: ImportError) -> Self {
         let detail = chain(&error);
         match error {
-            ImportError::Unsupported { .. } => Self::new(Code::Unsupported, detail).hint(
+            ImportError::Unsupported => Self::new(Code::Unsupported, detail).hint(
                 "use another node: `scrapctl node ls` lists them, and `--server` selects one",
             ),
-            ImportError::Archive { .. } => Self::new(Code::BadRequest, detail).hint(
+            ImportError::Archive(_) => Self::new(Code::BadRequest, detail).hint(
                 "send a tar archive of a whole system, optionally compressed with zstd or xz",
             ),
             ImportError::Unusable { hint, .. } => Self::new(Code::BadRequest, detail).hint(hint),
-            ImportError::TooLarge { .. } => Self::new(Code::PayloadTooLarge, detail)
+            ImportError::TooLarge(_) => Self::new(Code::PayloadTooLarge, detail)
                 .hint("free some space, or remove files that no grain needs from the archive"),
             ImportError::Broke => Self::new(Code::BadRequest, detail),
             ImportError::Refused(refusal) => refusal.into(),
-            ImportError::Failed { .. } => Self::internal(&detail),
+            ImportError::Failed(_) => Self::internal(&detail),
         }
     }
 }

@@ -227,7 +227,7 @@ impl Recovery<'_> {
             let (target, progress) = (&access.open.target, Progress::default());
             target.restore(&stored.location, &folder, None, &progress).await.map_err(local_error)
         };
-        let failed = |error: BackupError| ImportError::Failed { source: error.into() };
+        let failed = |error: BackupError| ImportError::Failed(error.into());
         let import = Import { name, description, arch: Some(arch), by: self.by.to_owned() };
         match templates::seal_and_add(local, template, import, fill.await.map_err(failed)).await {
             Ok(()) => self.view.objects.push(object),
