@@ -84,7 +84,7 @@ pub struct Authority {
 }
 
 fn certificate_error(what: &'static str) -> impl Fn(rcgen::Error) -> TrustError {
-    move |source| TrustError::Certificate { what, source }
+    move |source| TrustError::Certificate { what, source: source.into() }
 }
 
 /// Creates a P-256 key. P-256 is widely supported and fast on small machines.

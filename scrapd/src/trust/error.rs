@@ -2,6 +2,8 @@
 
 use thiserror::Error;
 
+use crate::logging::BoxError;
+
 /// An error of keys, certificates or TLS.
 #[derive(Debug, Error)]
 pub enum TrustError {
@@ -13,23 +15,14 @@ pub enum TrustError {
         /// The error.
         why: String,
     },
-    /// A key or certificate cannot be created or parsed.
+    /// A key or certificate cannot be created or parsed, or TLS rejects it.
     #[error("{what}")]
     Certificate {
         /// The operation that failed.
         what: &'static str,
         /// The cause.
         #[source]
-        source: rcgen::Error,
-    },
-    /// TLS rejects the keys or certificates.
-    #[error("{what}")]
-    Tls {
-        /// The operation that failed.
-        what: &'static str,
-        /// The cause.
-        #[source]
-        source: rustls::Error,
+        source: BoxError,
     },
     /// The HTTP client cannot be created.
     #[error("cannot create an HTTP client")]
@@ -71,9 +64,7 @@ impl TrustError {
             Self::KeySource { .. } => Some(
                 "install `clevis` and `curl`, and for a TPM also `clevis-tpm2`. A Tang server must answer `curl URL/adv`, and a TPM must exist as /dev/tpmrm0",
             ),
-            Self::Certificate { .. } | Self::Tls { .. } | Self::Client(_) | Self::Request(_) => {
-                None
-            }
+            Self::Certificate { .. } | Self::Client(_) | Self::Request(_) => None,
         }
     }
 }

@@ -80,7 +80,7 @@ impl NodeKey {
 }
 
 fn key_error(source: rcgen::Error) -> TrustError {
-    TrustError::Certificate { what: "the key of this node cannot be used", source }
+    TrustError::Certificate { what: "the key of this node cannot be used", source: source.into() }
 }
 
 /// The keys and certificates in a data folder.

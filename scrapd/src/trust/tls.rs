@@ -41,7 +41,7 @@ const IDLE_CONNECTIONS: usize = 32;
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 fn tls_error(what: &'static str) -> impl Fn(rustls::Error) -> TrustError {
-    move |source| TrustError::Tls { what, source }
+    move |source| TrustError::Certificate { what, source: source.into() }
 }
 
 /// The clock for checking certificates. It is the wall clock, except if that shows a time before the node's own
