@@ -68,15 +68,7 @@ pub(super) fn plan(
         actions.retain(&is_selected);
         for action_lock in actions.iter().map(HostAction::lock) {
             state.facts.busy.insert(action_lock);
-            if let ActionLock::Run(grain)
-            | ActionLock::Limits(grain)
-            | ActionLock::Dataset(grain)
-            | ActionLock::Snapshots(grain)
-            | ActionLock::Metadata(grain) = action_lock
-                && let Some(grain) = cluster.grains.get(&grain)
-            {
-                state.record_attempt(action_lock, grain);
-            }
+            state.record_attempt(action_lock, cluster);
         }
         actions
     })

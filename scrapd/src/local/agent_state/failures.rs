@@ -25,9 +25,23 @@ pub(crate) struct SpecVersion {
 }
 
 impl SpecVersion {
-    fn of(grain: &Grain) -> Self {
+    /// Returns the version on which the actions under a lock depend, if there is one.
+    fn of(lock: ActionLock, cluster: &Cluster) -> Option<Self> {
+        let grain = match lock {
+            ActionLock::Run(id)
+            | ActionLock::Limits(id)
+            | ActionLock::Dataset(id)
+            | ActionLock::Snapshots(id)
+            | ActionLock::Metadata(id) => cluster.grains.get(&id)?,
+            ActionLock::Copy(..)
+            | ActionLock::Report(_)
+            | ActionLock::Lease
+            | ActionLock::Service(_)
+            | ActionLock::Images(_)
+            | ActionLock::Template(_) => return None,
+        };
         let Grain { epoch, generation, operation, .. } = *grain;
-        Self { epoch, generation, operation, should_run: grain.should_run() }
+        Some(Self { epoch, generation, operation, should_run: grain.should_run() })
     }
 }
 
@@ -89,29 +103,18 @@ impl AgentState {
     }
 
     /// Records the spec of a grain for which an action is attempted.
-    pub(crate) fn record_attempt(&mut self, lock: ActionLock, grain: &Grain) {
-        self.tried.insert(lock, SpecVersion::of(grain));
+    pub(crate) fn record_attempt(&mut self, lock: ActionLock, cluster: &Cluster) {
+        if let Some(version) = SpecVersion::of(lock, cluster) {
+            self.tried.insert(lock, version);
+        }
     }
 
     /// Forgets failures if the spec, the epoch or the operation of the grain has changed since, so that the next
     /// attempt does not wait.
     pub(crate) fn forget_old_failures(&mut self, cluster: &Cluster) {
         let tried = &self.tried;
-        self.facts.failed.retain(|lock, _| match lock {
-            ActionLock::Run(id)
-            | ActionLock::Limits(id)
-            | ActionLock::Dataset(id)
-            | ActionLock::Snapshots(id)
-            | ActionLock::Metadata(id) => {
-                let wish = cluster.grains.get(id).map(SpecVersion::of);
-                wish.is_none() || wish == tried.get(lock).copied()
-            }
-            ActionLock::Copy(..)
-            | ActionLock::Report(_)
-            | ActionLock::Lease
-            | ActionLock::Service(_)
-            | ActionLock::Images(_)
-            | ActionLock::Template(_) => true,
+        self.facts.failed.retain(|lock, _| {
+            SpecVersion::of(*lock, cluster).is_none_or(|version| tried.get(lock) == Some(&version))
         });
     }
 }

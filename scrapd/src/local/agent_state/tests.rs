@@ -348,7 +348,7 @@ fn failed_start_is_cleared_when_grain_is_trashed() {
     let (failed, cancelled, summary) = (true, false, Summary::default());
     commit(&mut cluster, Command::FinishOperation { operation, failed, cancelled, summary });
     let (mut state, lock) = (AgentState::default(), ActionLock::Run(WEB));
-    state.record_attempt(lock, &cluster.grains[&WEB]);
+    state.record_attempt(lock, &cluster);
     state.record_failure(lock, "no such program".to_owned(), BootTime(0));
     state.forget_old_failures(&cluster);
     assert!(state.facts.failed.contains_key(&lock));
