@@ -115,6 +115,19 @@ impl Consensus {
         matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
     }
 
+    /// Waits until `find` returns a value for the state on this node. Never returns if the daemon ends before.
+    pub(crate) async fn wait_for<T>(&self, find: impl Fn(&Cluster) -> Option<T>) -> T {
+        let mut changes = self.applied_index();
+        loop {
+            if let Some(found) = self.read(&find) {
+                return found;
+            }
+            if changes.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// Describes the other side of a connection in a message.
     pub(crate) fn describe_caller(&self, caller: Caller) -> String {
         match caller.node() {

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use scrap_decide::replication::{StreamPriority, stream_priority};
+use scrap_decide::state::cluster::Cluster;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -82,19 +83,11 @@ pub(crate) async fn wait_for_permit(
     receiver: NodeId,
     from: Option<Guid>,
 ) -> StreamPermit {
-    let kind =
-        || consensus.read(|cluster| stream_priority(cluster.grains.get(&grain), receiver, from));
-    let is_final_increment = async {
-        let mut changes = consensus.applied_index();
-        while kind() != StreamPriority::FinalIncrement {
-            if changes.changed().await.is_err() {
-                // The daemon ends.
-                std::future::pending::<()>().await;
-            }
-        }
-    };
+    let kind = |cluster: &Cluster| stream_priority(cluster.grains.get(&grain), receiver, from);
+    let is_final_increment =
+        consensus.wait_for(|it| (kind(it) == StreamPriority::FinalIncrement).then_some(()));
     tokio::select! {
-        turn = limits.acquire(kind()) => turn,
+        turn = limits.acquire(consensus.read(kind)) => turn,
         () = is_final_increment => None,
     }
 }

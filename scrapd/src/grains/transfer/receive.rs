@@ -146,21 +146,9 @@ fn check_offer(
 /// Returns when the cluster no longer needs the stream on this node: the owner or the epoch has changed, or the grain
 /// has no copy here any more.
 async fn wait_until_unwanted(local: &LocalNode, grain: GrainId, offer: &OfferBody) -> NotAdmitted {
-    let mut changes = local.consensus.applied_index();
     let offer = offer.to_offer();
-    loop {
-        changes.mark_unchanged();
-        let result = local
-            .consensus
-            .read(|cluster| still_wanted(local.me, cluster.grains.get(&grain), &offer).map(|_| ()));
-        if let Err(why) = result {
-            return why;
-        }
-        if changes.changed().await.is_err() {
-            // The daemon ends and closes the connection.
-            std::future::pending::<()>().await;
-        }
-    }
+    let refusal = |it: &Cluster| still_wanted(local.me, it.grains.get(&grain), &offer).err();
+    local.consensus.wait_for(refusal).await
 }
 
 /// Preserves the earlier data as an orphan. Its size is measured later, because the sender waits.
