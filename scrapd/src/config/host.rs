@@ -87,10 +87,7 @@ fn check_pools(main: &str, pools: &BTreeMap<Name, String>, faults: &mut Faults<'
     }
 }
 
-pub(super) fn registries(
-    file: &ConfigFile,
-    faults: &mut Faults<'_>,
-) -> BTreeMap<String, Vec<String>> {
+pub(super) fn check_registries(file: &ConfigFile, faults: &mut Faults<'_>) {
     let is_url = |text: &String| {
         reqwest::Url::parse(text).is_ok_and(|it| ["http", "https"].contains(&it.scheme()))
     };
@@ -104,7 +101,6 @@ pub(super) fn registries(
             hint,
         );
     }
-    file.registries.clone()
 }
 
 /// Checks the paths that grains can request by name.

@@ -31,7 +31,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
     let (listen, advertise) = addresses(&mut file, &mut interfaces, faults);
     let peers = peers(&file.peers, faults);
     let (host, network) = (host::host(&mut file, faults), host::network(&file, faults));
-    let registries = host::registries(&file, faults);
+    host::check_registries(&file, faults);
     let login = login::login(&mut file.login, faults);
     let dashboard = dashboard::dashboard(&file.dashboard, faults);
     let catalogue = dashboard::catalogue(file.catalogue.as_deref(), faults);
@@ -52,7 +52,7 @@ pub(super) fn check(mut file: ConfigFile, faults: &mut Faults<'_>) -> Option<Con
         labels: file.labels,
         listen,
         advertise,
-        registries,
+        registries: file.registries,
         directories: file.directories,
         devices: file.devices,
         interfaces,
