@@ -32,18 +32,14 @@ pub struct BackupPath {
 }
 
 /// Why a path in a backup cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     /// The backup does not contain it, or it leads to something that cannot be read.
+    #[error(transparent)]
     Path(io::Error),
     /// The target cannot be read.
-    Target(BackupError),
-}
-
-impl From<BackupError> for FilesError {
-    fn from(error: BackupError) -> Self {
-        Self::Target(error)
-    }
+    #[error(transparent)]
+    Target(#[from] BackupError),
 }
 
 fn flatten<T>(
