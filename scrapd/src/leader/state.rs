@@ -1,11 +1,12 @@
 //! The data that the leader keeps in memory: the reports of the nodes, and its blocked work.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use scrap_decide::explain::health::Outlooks;
 use scrap_decide::facts::observed::Observed;
 use scrap_decide::leader::Blocked;
 use scrap_host::os::fence::FenceDirs;
+use scrap_host::os::sync::lock;
 use scrap_schema::id::NodeId;
 use tokio::sync::Notify;
 
@@ -37,11 +38,11 @@ pub(super) struct LeaderMemory {
 impl LeaderState {
     /// Reads the received reports and the blocked work. Keep `f` short, because renewals wait meanwhile.
     pub fn with<R>(&self, f: impl FnOnce(&Observed, &[Blocked]) -> R) -> R {
-        let leader_memory = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
+        let leader_memory = lock(&self.memory);
         f(&leader_memory.observed, &leader_memory.waiting)
     }
 
     pub(super) fn change<R>(&self, f: impl FnOnce(&mut LeaderMemory) -> R) -> R {
-        f(&mut self.memory.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut lock(&self.memory))
     }
 }

@@ -6,12 +6,13 @@
 //! **Never:** record changes. `apply` does that.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use scrap_host::os::clock;
+use scrap_host::os::sync::lock;
 use scrap_schema::audit::Note;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::NodeId;
 use scrap_schema::time::Timestamp;
 use tokio_util::sync::CancellationToken;
@@ -52,7 +53,7 @@ impl AuditBuffer {
     /// Like [`Self::record`], for rejections that repeat without a user's request, such as those of a machine that
     /// connects again and again. Records each client at most once per hour, and only a limited number of clients.
     pub fn record_rate_limited(&self, client: &str, request: &str, refused: &str) {
-        let mut lately = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lately = lock(&self.1);
         lately.retain(|_, since| since.elapsed() < REPEAT_INTERVAL);
         if lately.len() < MAX_ENTRIES && !lately.contains_key(client) {
             lately.insert(client.to_owned(), Instant::now());
@@ -61,7 +62,7 @@ impl AuditBuffer {
     }
 
     fn add(&self, entry_key: EntryKey, (at, times): (Timestamp, u32)) {
-        let mut notes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut notes = lock(&self.0);
         let full = notes.len() >= MAX_ENTRIES && !notes.contains_key(&entry_key);
         let why = entry_key.2.as_ref().map(|_| "several reasons".to_owned());
         let rest = || ("several clients".to_owned(), "further requests".to_owned(), why);
@@ -70,7 +71,7 @@ impl AuditBuffer {
     }
 
     fn take_all(&self) -> Vec<Note> {
-        let notes = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let notes = std::mem::take(&mut *lock(&self.0));
         let note = |((by, what, refused), (at, times))| Note { at, by, what, refused, times };
         notes.into_iter().map(note).collect()
     }
@@ -90,7 +91,7 @@ impl AuditBuffer {
             let notes = self.take_all();
             if !notes.is_empty() {
                 let command = Command::AppendAuditEntries { node: me, notes: notes.clone() };
-                if let Err(error) = consensus.propose(Proposal::own(clock::wall(), command)).await {
+                if let Err(error) = consensus.propose_own(command).await {
                     warn!(%error, "cannot write audit entries yet; retrying");
                     for Note { at, by, what, refused, times } in notes {
                         self.add((by, what, refused), (at, times));

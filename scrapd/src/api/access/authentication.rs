@@ -8,7 +8,7 @@ use scrap_decide::state::cluster::{Cluster, TokenState};
 use scrap_host::os::{clock, users};
 use scrap_schema::access::Role;
 use scrap_schema::api::is_login;
-use scrap_schema::command::{Command, Proposal};
+use scrap_schema::command::Command;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::problem::Code;
 use scrap_schema::spec::Labels;
@@ -188,8 +188,7 @@ pub(crate) fn record_failed_invitation(api: &Api, name: Name) {
     let consensus = api.daemon.consensus.clone();
     tracing::warn!(%name, "an invitation was used with a wrong secret");
     tokio::spawn(async move {
-        let proposal = Proposal::own(clock::wall(), Command::RecordFailedInvitation { name });
-        if let Err(error) = consensus.propose(proposal).await {
+        if let Err(error) = consensus.propose_own(Command::RecordFailedInvitation { name }).await {
             tracing::warn!(%error, "cannot record the failed attempt");
         }
     });

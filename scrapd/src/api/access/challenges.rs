@@ -1,9 +1,10 @@
 //! The open challenges for passkeys. Only the memory of the leader contains them, so each is accepted at most once.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use scrap_host::os::clock;
+use scrap_host::os::sync::lock;
 use scrap_schema::id::Name;
 use scrap_schema::time::BootTime;
 use scrap_schema::unit::Span;
@@ -34,7 +35,7 @@ impl Challenges {
     /// Adds a challenge for a host name, and returns its id.
     pub(crate) fn add(&self, host: String, ceremony: Ceremony) -> String {
         let id = uuid::Uuid::now_v7().simple().to_string();
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.0);
         if open.len() >= CHALLENGES_MAX {
             open.pop_first();
         }
@@ -45,7 +46,7 @@ impl Challenges {
 
     /// Removes a challenge. Returns it with its host name, unless it has expired.
     pub(crate) fn take(&self, id: &str) -> Option<(String, Ceremony)> {
-        let challenge = self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(id)?;
+        let challenge = lock(&self.0).remove(id)?;
         (challenge.ends > clock::boot_time()).then_some((challenge.host, challenge.ceremony))
     }
 }

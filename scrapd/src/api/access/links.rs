@@ -2,9 +2,10 @@
 //! once, and ends if the leader changes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use scrap_host::os::clock;
+use scrap_host::os::sync::lock;
 use scrap_schema::access::Grant;
 use scrap_schema::time::{BootTime, Timestamp};
 
@@ -41,8 +42,7 @@ impl Links {
     }
 
     fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<[u8; 32], Link>) -> R) -> R {
-        let (mut links, now) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), clock::boot_time());
+        let (mut links, now) = (lock(&self.0), clock::boot_time());
         links.retain(|_, link| link.ends > now);
         f(&mut links)
     }

@@ -7,8 +7,9 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use scrap_host::os::sync::lock;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +80,7 @@ impl ConnectionLimiter {
     }
 
     fn with<R>(&self, f: impl FnOnce(&mut EvictableConnections) -> R) -> R {
-        f(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut lock(&self.waiting))
     }
 
     /// Adds a connection. If its client then has more than `most` evictable connections, the oldest one is closed.

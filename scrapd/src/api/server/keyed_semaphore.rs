@@ -1,7 +1,9 @@
 //! A semaphore with a limit for each key. It counts the connections and the running requests of an account.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use scrap_host::os::sync::lock;
 
 /// The number of permits in use for each key. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -17,7 +19,7 @@ pub(crate) struct Permit {
 impl KeyedSemaphore {
     /// Returns a permit for a key, or `None` if `most` permits are in use.
     pub(crate) fn try_acquire(&self, key: &str, most: usize) -> Option<Permit> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         let count = all.get(key).copied().unwrap_or_default();
         if count >= most {
             return None;
@@ -29,7 +31,7 @@ impl KeyedSemaphore {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.all);
         if let Some(count) = all.get_mut(&self.key) {
             *count = count.saturating_sub(1);
             if *count == 0 {

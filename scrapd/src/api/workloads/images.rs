@@ -1,7 +1,7 @@
 //! `/v1/images`: brings OCI images to the node that receives the request. Other nodes get them from there.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::extract::Request;
@@ -9,6 +9,7 @@ use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::TryStreamExt as _;
 use futures_util::future::join_all;
+use scrap_host::os::sync::lock;
 use scrap_schema::api::{
     ImageView, LayerProgress, NewerImagesView, PrunedView, PullBody, PullEvent, PullFailure,
 };
@@ -50,7 +51,7 @@ pub(crate) async fn pull(api: Api, closing: StreamGuard, request: ApiRequest) ->
     tokio::spawn(async move {
         let sent = Mutex::new(BTreeMap::<Digest, Instant>::new());
         let progress = |digest: &Digest, done, total| {
-            let mut sent = sent.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut sent = lock(&sent);
             if done == total || sent.get(digest).is_none_or(|at| at.elapsed() >= PROGRESS_PAUSE) {
                 sent.insert(digest.clone(), Instant::now());
                 // A slow client misses some progress.
