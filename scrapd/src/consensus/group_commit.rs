@@ -8,8 +8,8 @@ use scrap_schema::id::NodeId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::machine::Raft;
-use super::propose::ProposalAttempt;
 use super::types::LoggedProposal;
+use super::wire::ProposalAttempt;
 
 /// Maximum number of proposals in a group.
 const GROUP: usize = 256;
@@ -37,7 +37,9 @@ async fn write(raft: Raft, (proposal, mut caller): WriteRequest) {
         written = raft.client_write(proposal) => written,
     };
     let attempt = match written {
-        Ok(response) => response.data.map_or(ProposalAttempt::Unknown, ProposalAttempt::Done),
+        Ok(response) => response
+            .data
+            .map_or(ProposalAttempt::Unknown, |committed| ProposalAttempt::Committed { committed }),
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
             ProposalAttempt::NotNow { leader: forward.leader_id.map(NodeId) }
         }

@@ -34,7 +34,7 @@ use super::messages;
 use super::piggyback::skip_bare_commits;
 use super::settings::{RaftSettings, Timers};
 use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
-use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
+use super::wire::{self, KnownAddresses, ProposalAttempt, SnapshotHead};
 use crate::trust::{TrustError, certified_generation, certified_node, is_locked_alert};
 
 /// Number of bytes that are read from a snapshot at once.
@@ -269,7 +269,7 @@ impl RaftPeers {
         fallback: Option<&str>,
         proposal: &Proposal,
         limit: Duration,
-    ) -> Result<Forwarded, CallError> {
+    ) -> Result<ProposalAttempt, CallError> {
         let url = self.url(leader, fallback, wire::PROPOSE)?;
         self.call(leader, url, proposal, limit).await
     }

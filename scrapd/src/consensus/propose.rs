@@ -15,25 +15,10 @@ use tokio::time::Instant;
 use super::error::ProposeError;
 use super::handle::{Consensus, ConsensusInner};
 use super::types::{Committed, LoggedProposal, Metrics};
-use super::wire::{Forwarded, PROPOSAL_LIMIT};
+use super::wire::{PROPOSAL_LIMIT, ProposalAttempt};
 
 /// Longest pause between two attempts. A change of the metrics ends it.
 const PAUSE: Duration = Duration::from_millis(25);
-
-/// The result of one attempt.
-pub(super) enum ProposalAttempt {
-    /// The proposal was applied.
-    Done(Committed),
-    /// Nothing was proposed.
-    NotNow {
-        /// The node that may lead.
-        leader: Option<NodeId>,
-    },
-    /// The proposal may have been committed, or may still be.
-    Unknown,
-    /// The consensus of this node has stopped. Nothing was proposed.
-    Closed,
-}
 
 impl Consensus {
     /// Proposes a change, and waits until its entry is on disk on a majority and applied on the leader. A follower
@@ -67,7 +52,7 @@ impl Consensus {
                 None => ProposalAttempt::NotNow { leader: None },
             };
             match attempt {
-                ProposalAttempt::Done(committed) => return Ok(committed),
+                ProposalAttempt::Committed { committed } => return Ok(committed),
                 ProposalAttempt::Unknown => {
                     return Err(ProposeError::Unknown { waited: began.elapsed() });
                 }
@@ -95,7 +80,7 @@ impl Consensus {
         check_size(&proposal)?;
         let began = Instant::now();
         match self.inner.propose_here(&proposal, self.inner.settings.timers.propose).await {
-            ProposalAttempt::Done(committed) => Ok(committed),
+            ProposalAttempt::Committed { committed } => Ok(committed),
             ProposalAttempt::NotNow { .. } => {
                 Err(ProposeError::NoLeader { waited: began.elapsed() })
             }
@@ -134,7 +119,7 @@ impl ConsensusInner {
             result.await.ok()
         };
         let attempt = tokio::time::timeout(limit, written).await.ok().flatten();
-        if let Some(ProposalAttempt::Done(_)) = attempt {
+        if let Some(ProposalAttempt::Committed { .. }) = attempt {
             let ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             self.published.with_statistics(|counted| counted.commits.record(ms));
         }
@@ -151,9 +136,7 @@ impl ConsensusInner {
         // The connect timeout must expire before the request timeout: only a connect error shows that nothing was sent.
         let limit = limit.max(self.settings.timers.rpc * 2);
         match self.peers.propose(leader, address, proposal, limit).await {
-            Ok(Forwarded::Committed { committed }) => ProposalAttempt::Done(committed),
-            Ok(Forwarded::NotNow { leader }) => ProposalAttempt::NotNow { leader },
-            Ok(Forwarded::Unknown) => ProposalAttempt::Unknown,
+            Ok(attempt) => attempt,
             Err(error) if error.is_unprocessed() => ProposalAttempt::NotNow { leader: None },
             Err(error) => {
                 tracing::debug!(%leader, error = %crate::logging::chain(&error), "no answer from the leader");

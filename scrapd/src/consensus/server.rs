@@ -30,10 +30,10 @@ use super::messages::{
     AppendRequest, AppendResponse, SnapshotResponse, TransferRequest, TransferResponse,
     VoteRequest, VoteResponse,
 };
-use super::propose::{ProposalAttempt, check_size};
+use super::propose::check_size;
 use super::store::{create_private, snapshot};
 use super::types::{RaftSnapshot, RaftSnapshotFile, Vote};
-use super::wire::{self, Forwarded, KnownAddresses, SnapshotHead};
+use super::wire::{self, KnownAddresses, ProposalAttempt, SnapshotHead};
 use crate::trust::Caller;
 
 /// Numbers the files for received snapshots.
@@ -226,11 +226,11 @@ async fn propose(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
     Json(proposal): Json<Proposal>,
-) -> Json<Forwarded> {
+) -> Json<ProposalAttempt> {
     // A node that searches for the leader also calls followers, whose state can be too old for the check below.
     let leadership = *consensus.leadership().borrow();
     if !leadership.is_leader {
-        return Json(Forwarded::NotNow { leader: leadership.leader });
+        return Json(ProposalAttempt::NotNow { leader: leadership.leader });
     }
     let votes = caller.node().is_some_and(|node| consensus.members().voters.contains(&node));
     let proposal = if votes {
@@ -247,14 +247,12 @@ async fn propose(
             caller = consensus.describe_caller(caller),
             "rejected a proposal: the caller is not allowed to make it, or it is too large"
         );
-        return Json(Forwarded::NotNow { leader: None });
+        return Json(ProposalAttempt::NotNow { leader: None });
     };
     let limit = consensus.inner.settings.timers.propose;
     Json(match consensus.inner.propose_here(&proposal, limit).await {
-        ProposalAttempt::Done(committed) => Forwarded::Committed { committed },
-        ProposalAttempt::NotNow { leader } => Forwarded::NotNow { leader },
-        ProposalAttempt::Closed => Forwarded::NotNow { leader: None },
-        ProposalAttempt::Unknown => Forwarded::Unknown,
+        ProposalAttempt::Closed => ProposalAttempt::NotNow { leader: None },
+        attempt => attempt,
     })
 }
 

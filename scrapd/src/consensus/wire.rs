@@ -53,10 +53,10 @@ pub(crate) struct KnownAddresses {
     pub(crate) others: Vec<String>,
 }
 
-/// The answer to a forwarded proposal.
+/// The result of one attempt to propose a change. It is also the answer to a forwarded proposal.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "kebab-case")]
-pub(crate) enum Forwarded {
+pub(crate) enum ProposalAttempt {
     /// The proposal was applied.
     Committed {
         /// The result.
@@ -69,4 +69,7 @@ pub(crate) enum Forwarded {
     },
     /// The result is unknown. The proposal may have been committed, or may still be.
     Unknown,
+    /// The consensus of this node has stopped. Nothing was proposed. Other nodes receive `NotNow` instead.
+    #[serde(skip)]
+    Closed,
 }
