@@ -28,8 +28,7 @@ use super::store::{
     row_hash, snapshot,
 };
 use super::types::{
-    ApplyResponse, Committed, LogEntry, LogId, Membership, RaftSnapshot, RaftSnapshotFile,
-    SnapshotMeta, Types,
+    ApplyResponse, Committed, LogEntry, LogId, Membership, RaftSnapshot, SnapshotMeta, Types,
 };
 
 /// Number of log indexes whose hash is kept.
@@ -119,22 +118,14 @@ struct Batch {
     replies: Vec<(ApplyResponder<Types>, ApplyResponse)>,
 }
 
-/// The applied position, as stored in a file.
-#[derive(Default)]
-struct Position {
-    applied: Option<LogId>,
-    membership: Membership,
-}
-
-impl Position {
-    fn parse(path: &Path, meta: Option<&StateMeta>) -> Result<Self, StoreError> {
-        let Some(meta) = meta else { return Ok(Self::default()) };
-        let damaged = |error| StoreError::damaged(path, format!("its log position: {error}"));
-        Ok(Self {
-            applied: serde_json::from_slice(&meta.applied).map_err(damaged)?,
-            membership: serde_json::from_slice(&meta.membership).map_err(damaged)?,
-        })
-    }
+/// Returns the applied position that is stored in a file.
+fn parse_position(path: &Path, meta: Option<&StateMeta>) -> Result<SnapshotMeta, StoreError> {
+    let Some(meta) = meta else { return Ok(SnapshotMeta::default()) };
+    let damaged = |error| StoreError::damaged(path, format!("its log position: {error}"));
+    Ok(SnapshotMeta {
+        last_log_id: serde_json::from_slice(&meta.applied).map_err(damaged)?,
+        last_membership: serde_json::from_slice(&meta.membership).map_err(damaged)?,
+    })
 }
 
 impl StateMachine {
@@ -184,8 +175,8 @@ impl StateMachine {
         let Some(path) = newest.map_err(StoreError::file(&self.dir, "listing snapshots"))? else {
             return Ok(());
         };
-        let position = Position::parse(&path, snapshot::snapshot_meta(&path).await?.as_ref())?;
-        if position.applied.map(|applied| applied.index) >= begins.map(|begins| begins.index) {
+        let position = parse_position(&path, snapshot::snapshot_meta(&path).await?.as_ref())?;
+        if position.last_log_id.map(|applied| applied.index) >= begins.map(|begins| begins.index) {
             return Ok(());
         }
         tracing::warn!(
@@ -207,15 +198,15 @@ impl StateMachine {
 
     /// Replaces the present state by a loaded one.
     fn replace_state(&mut self, path: &Path, stored: StoredState) -> Result<(), StoreError> {
-        let position = Position::parse(path, stored.meta.as_ref())?;
-        self.applied = position.applied;
-        self.membership = position.membership;
+        let position = parse_position(path, stored.meta.as_ref())?;
+        self.applied = position.last_log_id;
+        self.membership = position.last_membership;
         self.hash = stored.meta.map(|meta| meta.hash).unwrap_or_default();
         self.rows = stored.hashes;
         let mut cluster = stored.cluster;
-        cluster.index = position.applied.map_or(0, |applied| applied.index);
+        cluster.index = position.last_log_id.map_or(0, |applied| applied.index);
         *self.published.cluster.write().unwrap_or_else(PoisonError::into_inner) = cluster;
-        if let Some(applied) = position.applied {
+        if let Some(applied) = position.last_log_id {
             self.publish(&[(applied.index, self.hash)]);
         }
         Ok(())
@@ -327,7 +318,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<Types> for StateMachine {
-    type SnapshotData = RaftSnapshotFile;
+    type SnapshotData = PathBuf;
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, Membership), io::Error> {
@@ -355,11 +346,11 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        file: RaftSnapshotFile,
+        file: PathBuf,
     ) -> Result<(), io::Error> {
-        let stored = snapshot::load_snapshot(&file.path).await.map_err(io::Error::other)?;
+        let stored = snapshot::load_snapshot(&file).await.map_err(io::Error::other)?;
         let path = self.db.path().to_owned();
-        self.db.install(file.path.clone()).await?;
+        self.db.install(file.clone()).await?;
         self.replace_state(&path, stored).map_err(io::Error::other)?;
         if self.applied != meta.last_log_id {
             return Err(io::Error::other("the snapshot does not end with the expected log entry"));
@@ -368,8 +359,8 @@ impl RaftStateMachine<Types> for StateMachine {
         // first.
         checkpoint(&self.db).await?;
         let name = snapshot_file(&self.dir, meta.last_log_id.as_ref());
-        if name != file.path {
-            let named = snapshot::name_snapshot(&self.dir, &file.path, &name).await;
+        if name != file {
+            let named = snapshot::name_snapshot(&self.dir, &file, &name).await;
             named.map_err(io::Error::other)?;
         }
         Ok(())
@@ -384,8 +375,8 @@ impl RaftStateMachine<Types> for StateMachine {
                 Err(_) if !path.exists() => continue,
                 Err(error) => return Err(io::Error::other(error)),
             };
-            let position = Position::parse(&path, meta.as_ref()).map_err(io::Error::other)?;
-            return Ok(Some(raft_snapshot(position, path)));
+            let position = parse_position(&path, meta.as_ref()).map_err(io::Error::other)?;
+            return Ok(Some(RaftSnapshot { meta: position, snapshot: path }));
         }
     }
 }
@@ -398,7 +389,7 @@ pub(crate) struct Builder {
 }
 
 impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = RaftSnapshotFile;
+    type SnapshotData = PathBuf;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
         let mut number = self.published.snapshots.lock().await;
@@ -407,15 +398,15 @@ impl RaftSnapshotBuilder<Types> for Builder {
         self.db.flush().await?;
         let meta =
             snapshot::copy_state(self.db.path(), &temporary).await.map_err(io::Error::other)?;
-        let position = Position::parse(&temporary, meta.as_ref()).map_err(io::Error::other)?;
-        let path = snapshot_file(&self.dir, position.applied.as_ref());
+        let position = parse_position(&temporary, meta.as_ref()).map_err(io::Error::other)?;
+        let path = snapshot_file(&self.dir, position.last_log_id.as_ref());
         snapshot::name_snapshot(&self.dir, &temporary, &path).await.map_err(io::Error::other)?;
         crash::point(Point::SnapshotBeforeCheckpoint);
         // After this function has returned, `openraft` purges the log up to this entry. So the state must be on disk
         // first.
         checkpoint(&self.db).await?;
         tracing::info!(path = %path.display(), "snapshot created");
-        Ok(raft_snapshot(position, path))
+        Ok(RaftSnapshot { meta: position, snapshot: path })
     }
 }
 
@@ -434,9 +425,4 @@ fn snapshot_file(dir: &Path, last: Option<&LogId>) -> PathBuf {
     let (index, term, node) =
         last.map_or((0, 0, 0), |last| (last.index, last.leader_id.term, last.leader_id.node_id));
     snapshot::snapshot_path(dir, index, term, node)
-}
-
-fn raft_snapshot(position: Position, path: PathBuf) -> RaftSnapshot {
-    let meta = SnapshotMeta { last_log_id: position.applied, last_membership: position.membership };
-    RaftSnapshot { meta, snapshot: RaftSnapshotFile { path } }
 }

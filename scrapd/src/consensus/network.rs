@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,7 +34,7 @@ use super::machine::Published;
 use super::messages;
 use super::piggyback::skip_bare_commits;
 use super::settings::{RaftSettings, Timers};
-use super::types::{RaftSnapshot, RaftSnapshotFile, Types, Vote};
+use super::types::{RaftSnapshot, Types, Vote};
 use super::wire::{self, KnownAddresses, ProposalAttempt, SnapshotHead};
 use crate::trust::{TrustError, certified_generation, certified_node, is_locked_alert};
 
@@ -355,7 +356,7 @@ impl Peer {
         let node = self.node;
         let fail = |source| CallError::Snapshot { node: self.peers.describe(node), source };
         let url = self.peers.url(node, Some(&self.address), wire::SNAPSHOT)?;
-        let file = tokio::fs::File::open(&snapshot.snapshot.path).await.map_err(fail)?;
+        let file = tokio::fs::File::open(&snapshot.snapshot).await.map_err(fail)?;
         let bytes = file.metadata().await.map_err(fail)?.len();
         let head = serde_json::to_vec(&SnapshotHead { vote, meta: snapshot.meta, bytes })
             .map_err(|error| fail(error.into()))?;
@@ -394,7 +395,7 @@ async fn wait_until_stalled(moved: &AtomicU64, total: u64, timers: &Timers) {
 }
 
 impl RaftNetworkV2<Types> for Peer {
-    type SnapshotData = RaftSnapshotFile;
+    type SnapshotData = PathBuf;
 
     async fn append_entries(
         &mut self,

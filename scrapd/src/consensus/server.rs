@@ -32,7 +32,7 @@ use super::messages::{
 };
 use super::propose::check_size;
 use super::store::{create_private, snapshot};
-use super::types::{RaftSnapshot, RaftSnapshotFile, Vote};
+use super::types::{RaftSnapshot, Vote};
 use super::wire::{self, KnownAddresses, ProposalAttempt, SnapshotHead};
 use crate::trust::Caller;
 
@@ -328,8 +328,7 @@ async fn receive(
     if applied != expected.map_err(invalid_message)? {
         return Err(invalid_message("the snapshot does not end with the expected log entry"));
     }
-    let snapshot =
-        RaftSnapshot { meta: head.meta, snapshot: RaftSnapshotFile { path: incoming.0.clone() } };
+    let snapshot = RaftSnapshot { meta: head.meta, snapshot: incoming.0.clone() };
     let answer = consensus.inner.raft.install_full_snapshot(head.vote, snapshot).await;
     answer.map(Into::into).map_err(stopped_error)
 }

@@ -56,16 +56,11 @@ openraft::declare_raft_types!(
         Node = openraft::BasicNode,
 );
 
-/// A snapshot is a file.
-#[derive(Debug, Clone)]
-pub(crate) struct RaftSnapshotFile {
-    pub(crate) path: PathBuf,
-}
-
 pub(crate) type LogEntry = openraft::alias::EntryOf<Types>;
 pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
 pub(crate) type Membership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
-pub(crate) type RaftSnapshot = openraft::alias::SnapshotOf<Types, RaftSnapshotFile>;
+/// A snapshot is a file.
+pub(crate) type RaftSnapshot = openraft::alias::SnapshotOf<Types, PathBuf>;
 pub(crate) type Metrics = openraft::RaftMetrics<Types>;
