@@ -1,6 +1,7 @@
 //! `/v1/nodes/{name}/confirm-off` and `…/fence-test`: confirms that a node is off, and tests its fence device.
 
 use scrap_decide::explain::preview;
+use scrap_decide::state::cluster::Node;
 use scrap_host::os::{clock, fence};
 use scrap_schema::api::{ConfirmOffBody, DryRun, FenceTest};
 use scrap_schema::command::Command;
@@ -33,35 +34,26 @@ pub(crate) async fn confirm_off(api: Api, Named(name): Named, request: ApiReques
     }
     if body.dry_run {
         api.ensure_linearizable().await?;
-        return api.respond(|input| confirm_off_plan(input, &name, confirmation));
+        return api.respond(|input| {
+            let node = find_node(input.cluster, &name)?;
+            let command = confirm_off_command(input, node, confirmation);
+            let plan = preview::confirmed_off(input.planner_input(), node.id, command);
+            Ok(plan.unwrap_or_else(|refusal| ApiError::from(refusal).refuse(DryRun::default())))
+        });
     }
-    let command = api.with_view_input(|input| confirm_off_command(input, &name, confirmation))?;
+    let command = api.with_view_input(|input| {
+        find_node(input.cluster, &name).map(|node| confirm_off_command(input, node, confirmation))
+    })?;
     api.propose(&request, command).await?;
     show(&api, &name)
 }
 
 /// Returns the command that confirms it, for the current start of the node's daemon.
-fn confirm_off_command(
-    input: &ViewInput<'_>,
-    name: &str,
-    confirmation: ConfirmedBy,
-) -> ApiResult<Command> {
-    let node = find_node(input.cluster, name)?;
+fn confirm_off_command(input: &ViewInput<'_>, node: &Node, by: ConfirmedBy) -> Command {
     // A node that never registered has no boot id. The command is rejected for such nodes, so the default does no harm.
     let boot = node.boot.unwrap_or_default();
     let until = input.observed.latest_wall_clock(node.id, input.now);
-    Ok(Command::ConfirmNodeOff { node: node.id, boot, until, by: confirmation })
-}
-
-fn confirm_off_plan(
-    input: &ViewInput<'_>,
-    name: &str,
-    confirmation: ConfirmedBy,
-) -> ApiResult<DryRun> {
-    let node = find_node(input.cluster, name)?.id;
-    let command = confirm_off_command(input, name, confirmation)?;
-    let plan = preview::confirmed_off(input.planner_input(), node, command);
-    Ok(plan.unwrap_or_else(|refusal| ApiError::from(refusal).refuse(DryRun::default())))
+    Command::ConfirmNodeOff { node: node.id, boot, until, by }
 }
 
 /// Asks the fence device of a node whether the node has power.
