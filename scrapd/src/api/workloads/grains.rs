@@ -154,7 +154,7 @@ pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> Ap
         Ok::<_, ApiError>(grain.id)
     })?;
     let if_index = request.version_match(&query, version)?;
-    update(&api, &request, grain, if_index, text).await?
+    update(&api, &request, grain, if_index, text).await
 }
 
 /// Changes parts of the manifest of a grain (RFC 7396).
@@ -172,7 +172,7 @@ pub(crate) async fn patch(api: Api, Named(name): Named, request: ApiRequest) -> 
         let text = apply_patch(&before, &patch)?;
         // The patch was applied to this version, so the result may replace only this version.
         let if_index = wanted.or(Some(before.modified));
-        match update(&api, &request, before.id, if_index, text).await? {
+        match update(&api, &request, before.id, if_index, text).await {
             Err(failure) if may_retry && failure.problem.code == Code::Changed => (),
             answer => return answer,
         }
@@ -184,22 +184,22 @@ pub(crate) async fn patch(api: Api, Named(name): Named, request: ApiRequest) -> 
     .hint("repeat the request"))
 }
 
-/// Changes a grain. The inner error is a refusal by the replicated state, the outer error is any other failure.
+/// Changes a grain, and returns a response with it.
 async fn update(
     api: &Api,
     request: &ApiRequest,
     grain: GrainId,
     if_index: Option<u64>,
     definition: GrainDefinition,
-) -> ApiResult<ApiResult> {
+) -> ApiResult {
     let has = api.read(|cluster| cluster.grains.get(&grain).map(|it| it.spec.clone()));
     request.principal.check_definition(&definition, has.as_ref())?;
     let GrainDefinition { name: _, labels, annotations, spec } = definition;
     let command = Command::UpdateGrain { grain, if_index, labels, annotations, spec };
-    Ok(match api.try_propose(request, command).await? {
+    match api.try_propose(request, command).await? {
         Ok(_) => show_id(api, grain),
         Err(refusal) => Err(api.read(|cluster| invalid_manifest(cluster, refusal, |_| None))),
-    })
+    }
 }
 
 /// Returns a response with the grain that the request has changed.
