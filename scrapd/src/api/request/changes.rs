@@ -19,7 +19,7 @@ use scrap_schema::problem::Code;
 use tokio::time::Instant;
 
 use super::error::{ApiError, ApiResult};
-use super::input::ApiRequest;
+use super::input::{ApiRequest, wait};
 use super::state::{Api, json_response};
 use crate::api::access::grants::check_grants;
 use crate::api::server::stream_guard::StreamGuard;
@@ -185,7 +185,7 @@ impl OperationRequest {
     /// Returns how long the client waits. Fails if the query has another parameter than `wait`. Call this before a
     /// proposal, so that an invalid request changes nothing.
     pub(crate) fn validate_wait(&self) -> ApiResult<Option<Duration>> {
-        self.wait(&self.query(&["wait"])?)
+        wait(&self.headers, &self.query(&["wait"])?)
     }
 
     /// Returns the response with the operation that this request has started.

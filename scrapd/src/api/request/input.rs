@@ -401,11 +401,6 @@ impl ApiRequest {
         let fingerprint = hasher.finalize().to_hex().to_string();
         Ok(Some(IdempotencyKey { key: key.to_owned(), fingerprint }))
     }
-
-    /// Returns how long the client waits for an operation: `?wait=30s` or `Prefer: wait=30`.
-    pub(crate) fn wait(&self, query: &QueryParams) -> ApiResult<Option<Duration>> {
-        wait(&self.headers, query)
-    }
 }
 
 fn only_one(mut manifests: Vec<Manifest>) -> ApiResult<Manifest> {
@@ -421,7 +416,7 @@ fn only_one(mut manifests: Vec<Manifest>) -> ApiResult<Manifest> {
     }
 }
 
-/// Returns how long the client waits for an operation.
+/// Returns how long the client waits for an operation: `?wait=30s` or `Prefer: wait=30`.
 pub(crate) fn wait(headers: &HeaderMap, query: &QueryParams) -> ApiResult<Option<Duration>> {
     if let Some(span) = query.parsed::<Span>("wait", Code::BadQuantity)? {
         let wait = Duration::from_millis(span.ms());

@@ -41,7 +41,7 @@ use crate::api::openapi::GrainOrPlan;
 use crate::api::request::changes::OperationRequest;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::selector::Selector;
-use crate::api::request::input::{ApiRequest, Head, Named, QueryParams};
+use crate::api::request::input::{ApiRequest, Head, Named, QueryParams, wait};
 use crate::api::request::state::{
     Api, find_grain, find_grain_anywhere, find_grain_to_undelete, fresh_operation, json_response,
     new_id,
@@ -292,7 +292,7 @@ pub(crate) async fn delete(api: Api, Named(name): Named, request: ApiRequest) ->
         return show_id(&api, grain.id);
     }
     let timeout = Duration::from_millis(grain.spec.stop_timeout().ms());
-    let wait = request.wait(&query)?.unwrap_or(timeout + STOP_WAIT);
+    let wait = wait(&request.headers, &query)?.unwrap_or(timeout + STOP_WAIT);
     // This needs several log entries with a wait between them. It must continue if the client disconnects.
     let work = tokio::spawn(async move {
         remove(&api, &request, &grain, wanted, wait).await?;

@@ -38,22 +38,21 @@ impl<'c> AsyncHttpClient<'c> for Http {
 
 impl Http {
     pub(super) async fn new(config: &LoginConfig) -> Result<Self, LoginError> {
-        let failed = |why: String| LoginError::Wrong(why);
         let authority = match &config.authority {
             Some(path) => Some(tokio::fs::read(path).await.map_err(|error| {
-                failed(format!("`{}` cannot be read: {error}", path.display()))
+                LoginError::Wrong(format!("`{}` cannot be read: {error}", path.display()))
             })?),
             None => None,
         };
         // On a blocking thread, because the trusted certificates of the machine can be many files.
         let builder =
             tokio::task::spawn_blocking(move || scrap_wire::external_client(authority.as_deref()));
-        let builder = builder.await.map_err(|error| failed(error.to_string()))?;
-        let builder = builder.map_err(|error| failed(error.to_string()))?;
+        let builder = builder.await.map_err(|error| LoginError::Wrong(error.to_string()))?;
+        let builder = builder.map_err(|error| LoginError::Wrong(error.to_string()))?;
         let is_unencrypted = config.issuer.starts_with("http://");
         let builder = if is_unencrypted { builder.no_proxy() } else { builder.https_only(true) };
         let builder = builder.redirect(reqwest::redirect::Policy::none()).timeout(RESPONSE_TIMEOUT);
-        builder.build().map(Self).map_err(|error| failed(chain(&error)))
+        builder.build().map(Self).map_err(|error| LoginError::Wrong(chain(&error)))
     }
 
     /// Reads a document, with this access token if there is one. Any status that reports no success is an error.

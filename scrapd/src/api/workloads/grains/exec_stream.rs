@@ -41,12 +41,14 @@ pub(crate) fn frames_response(body: Body) -> Response {
 
 /// Returns a response that streams the output of a program with pipes.
 pub(crate) fn running(
-    child: Child,
+    mut child: Child,
     rest: Bytes,
     input: BodyDataStream,
     closing: StreamGuard,
 ) -> Response {
-    let piped = PipedProgram::of(child, rest, input, closing);
+    let (out, err) = (child.stdout.take(), child.stderr.take());
+    let feed = child.stdin.take().map(|stdin| write_input(stdin, rest, input).boxed());
+    let piped = PipedProgram { program: StreamedProgram::new(child, closing), out, err, feed };
     frames_response(Body::from_stream(unfold(piped, |mut piped| async move {
         let frame = piped.frame().await?;
         Some((Ok::<_, std::convert::Infallible>(frame), piped))
@@ -171,12 +173,6 @@ struct PipedProgram {
 }
 
 impl PipedProgram {
-    fn of(mut child: Child, rest: Bytes, input: BodyDataStream, closing: StreamGuard) -> Self {
-        let (out, err) = (child.stdout.take(), child.stderr.take());
-        let feed = child.stdin.take().map(|stdin| write_input(stdin, rest, input).boxed());
-        Self { program: StreamedProgram::new(child, closing), out, err, feed }
-    }
-
     /// Returns the next frame, or `None` after the last one.
     async fn frame(&mut self) -> Option<Bytes> {
         let (mut out_piece, mut err_piece) = (vec![0; PAYLOAD], vec![0; PAYLOAD]);
