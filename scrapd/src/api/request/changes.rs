@@ -91,10 +91,9 @@ impl Api {
             self.daemon.limits.count_change(&request.principal)?;
         }
         // Before the command is in the log, because an older daemon could not read the log any further.
-        if let Err(refusal) = self.read(|cluster| require_versions(cluster, &command)) {
-            return Ok(Err(request.principal.redact(refusal)));
-        }
-        if let Err(refusal) = self.read(|cluster| require_platform(cluster, &command)) {
+        let supported = self.read(|cluster| require_versions(cluster, &command));
+        let supported = supported.and_then(|()| self.read(|it| require_platform(it, &command)));
+        if let Err(refusal) = supported {
             return Ok(Err(request.principal.redact(refusal)));
         }
         let message = self.read(|cluster| cluster.with_names(&command.to_string()));
