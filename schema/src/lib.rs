@@ -37,6 +37,6 @@ pub mod unit;
 pub mod version;
 
 /// Returns whether the serialized form can omit a value.
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }

@@ -17,6 +17,7 @@ use scrap_schema::backup::Origin;
 use scrap_schema::event::Event;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, TemplateId};
+use scrap_schema::is_default;
 use scrap_schema::node::NodeFacts;
 use scrap_schema::operation::Operation;
 use scrap_schema::spec::{FailoverMode, GrainSpec, Policy};
@@ -456,9 +457,4 @@ pub fn wanted_voters(cluster: &Cluster) -> usize {
         4 => 3,
         _ => 5,
     }
-}
-
-/// Returns whether a field is left out of its stored row.
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }

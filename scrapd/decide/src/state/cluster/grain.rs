@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use scrap_schema::command::RestartTarget;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
+use scrap_schema::is_default;
 use scrap_schema::node::ChildDatasets;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::spec::{Amounts, ChildVolume, GrainNetwork, GrainSpec, Labels};
@@ -16,7 +17,6 @@ use super::addresses::{AddressPair, GrainAddresses};
 use super::app::AppState;
 use super::backups::GrainBackups;
 use super::epochs::{EPOCH_HISTORY_MAX, EpochLineage, EpochRejection, FailoverRecord, OwnerEpoch};
-use super::is_default;
 use super::node::Liveness;
 use super::stage::Stage;
 use super::sync::SyncState;

@@ -2,12 +2,11 @@
 
 use scrap_schema::fence::ConfirmedBy;
 use scrap_schema::id::{BootId, Name, NodeId, OperationId};
+use scrap_schema::is_default;
 use scrap_schema::node::{Addresses, Battery, NodeFacts, NodeOffer, NodeRole, ZONE_LABEL};
 use scrap_schema::spec::{Labels, NodeSpec};
 use scrap_schema::time::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use super::is_default;
 
 /// A member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
