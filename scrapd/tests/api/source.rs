@@ -10,12 +10,17 @@ const PATH: &str = "/v1/grains/site/source";
 const COMPOSE: &str =
     "# Our site\nservices:\n  web:\n    image: nginx:1\n    environment: [TZ, PASSWORD]\n";
 
-/// Applies prepared manifests. The grain has no node, so it gets a new version at once.
-async fn apply(lab: &Lab, mut manifests: Value) {
+/// Adds what a pull of the image finds.
+fn pulled(mut manifests: Value) -> Value {
     let app = &mut manifests[0]["spec"]["app"];
     app["architecture"] = json!("x86_64");
     app["services"]["web"]["digest"] = json!(format!("sha256:{}", "a".repeat(64)));
-    let applied = lab.post("/v1/apply", &manifests.to_string()).await.ok(200).json();
+    manifests
+}
+
+/// Applies prepared manifests. The grain has no node, so it gets a new version at once.
+async fn apply(lab: &Lab, manifests: Value) {
+    let applied = lab.post("/v1/apply", &pulled(manifests).to_string()).await.ok(200).json();
     if let Some(operation) = applied["items"][0]["operation"].as_str() {
         lab.finish(operation.parse().unwrap()).await;
     }
@@ -31,7 +36,7 @@ async fn create_with(lab: &Lab, variables: &str) {
     let mut new = lab.post("/v1/apply/prepare", &body).await.ok(200).json();
     let path = format!("/v1/secrets/{}", new["secret"]["name"].as_str().unwrap());
     lab.send("PUT", &path, &[], new["secret"]["value"].as_str().unwrap()).await.ok(200);
-    apply(lab, new["manifests"].take()).await;
+    lab.grain_of("site", &pulled(new["manifests"].take())[0].to_string()).await;
     lab.send("PUT", PATH, &[JSON], &new["source"].to_string()).await.ok(204);
 }
 
@@ -155,7 +160,7 @@ async fn grain_with_a_new_id_and_the_same_services_keeps_its_projects() {
     create(&lab).await;
     let manifests = edit(&lab, zone("CET")).await;
     apply(&lab, manifests.clone()).await;
-    lab.send("DELETE", "/v1/grains/site", &[], "").await.ok(200);
+    lab.send("DELETE", "/v1/grains/site?force=true", &[], "").await.ok(200);
     let mut recovered = manifests;
     recovered[0]["metadata"] = json!({"name": "site"});
     apply(&lab, recovered).await;
