@@ -195,7 +195,12 @@ fn progress_text(progress: &Progress, theme: Theme) -> String {
     match (progress.bytes, progress.total_bytes) {
         (Some(done), Some(all)) => {
             let percent = done.get().saturating_mul(100).checked_div(all.get()).unwrap_or(100);
-            text.push_str(&format!("  {} of {}, {percent} %", done.rounded(), all.rounded()));
+            let amount = format!("{} of {}", done.rounded(), all.rounded());
+            // The text of a migration has it already.
+            if !text.ends_with(&amount) {
+                text.push_str(&format!("  {amount}"));
+            }
+            text.push_str(&format!(", {percent} %"));
         }
         (Some(done), None) => text.push_str(&format!("  {}", done.rounded())),
         (None, _) => (),
