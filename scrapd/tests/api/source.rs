@@ -36,7 +36,9 @@ async fn create_with(lab: &Lab, variables: &str) {
     let mut new = lab.post("/v1/apply/prepare", &body).await.ok(200).json();
     let path = format!("/v1/secrets/{}", new["secret"]["name"].as_str().unwrap());
     lab.send("PUT", &path, &[], new["secret"]["value"].as_str().unwrap()).await.ok(200);
-    lab.grain_of("site", &pulled(new["manifests"].take())[0].to_string()).await;
+    let manifest = pulled(new["manifests"].take())[0].to_string();
+    let operation = lab.post("/v1/grains", &manifest).await.ok(202).json();
+    lab.finish(operation["id"].as_str().unwrap().parse().unwrap()).await;
     lab.send("PUT", PATH, &[JSON], &new["source"].to_string()).await.ok(204);
 }
 
