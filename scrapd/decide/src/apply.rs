@@ -45,6 +45,7 @@ mod sync;
 mod templates;
 mod timing;
 mod tokens;
+mod undo_update;
 mod updates;
 mod versions;
 

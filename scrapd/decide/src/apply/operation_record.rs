@@ -2,7 +2,7 @@
 
 use scrap_schema::codes::EventCode;
 use scrap_schema::event::Severity;
-use scrap_schema::id::{Name, OperationId};
+use scrap_schema::id::{GrainId, Name, OperationId};
 use scrap_schema::operation::{Operation, OperationState, Phase, PhaseRecord, Summary, Work};
 use scrap_schema::unit::Span;
 
@@ -16,6 +16,20 @@ const FINISHED_KEPT: usize = 500;
 const RESULTS_KEPT: Span = Span::from_secs(3600);
 /// Maximum number of finished operations.
 const FINISHED_MAX: usize = 10_000;
+
+/// Adds a new operation, and makes it that of its grain.
+pub(super) fn begin_for(
+    change: &mut StateChange<'_>,
+    operation: OperationId,
+    work: Work,
+    phase: Phase,
+) -> Result<(), Refusal> {
+    let grain = change.grain_mut(work.grain().unwrap_or(GrainId(0)))?;
+    grain.operation = Some(operation);
+    let name = grain.name.clone();
+    begin(change, operation, work, &name, phase);
+    Ok(())
+}
 
 /// Adds a new operation.
 pub(super) fn begin(

@@ -13,13 +13,12 @@ use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::{CONVERT_FOR, Version};
 
 use super::change::{EventSubject, StateChange};
-use super::operation_record::{begin, enter, finish_with};
+use super::operation_record::{begin_for, enter, finish_with};
+use super::undo_update::undo;
 use super::{app_data, grains, operations, snapshots};
-use crate::state::cluster::{
-    Cluster, Grain, Outcome, PendingUpdate, Period, Stage, Undone, mark_of,
-};
+use crate::state::cluster::{Cluster, Grain, Outcome, PendingUpdate, Period, Stage, mark_of};
 use crate::state::refusal::Refusal;
-use crate::state::rules::{BEFORE_UPDATE, is_undoing, undo_snapshot};
+use crate::state::rules::{BEFORE_UPDATE, undo_snapshot};
 
 /// Number of snapshots from before updates that stay.
 const SNAPSHOTS_KEPT: usize = 3;
@@ -58,19 +57,6 @@ pub(super) fn start(
     begin_for(change, operation, Work::Update { grain: id }, Phase::Prepare)?;
     let pending = PendingUpdate { operation, version, prepared: BTreeSet::new(), before: None };
     change.grain_mut(id)?.app.pending = Some(pending);
-    Ok(())
-}
-
-fn begin_for(
-    change: &mut StateChange<'_>,
-    operation: OperationId,
-    work: Work,
-    phase: Phase,
-) -> Result<(), Refusal> {
-    let grain = change.grain_mut(work.grain().unwrap_or(GrainId(0)))?;
-    grain.operation = Some(operation);
-    let name = grain.name.clone();
-    begin(change, operation, work, &name, phase);
     Ok(())
 }
 
@@ -156,40 +142,6 @@ fn try_version(
     let on_trial = grain.maintenance.is_none();
     let period = Period { after: mark_of(&before.name), before: Some(before.guid), on_trial };
     app_data::switch(change, id, version, period)
-}
-
-/// Restores the snapshot from before a trial. A trial can outlast its operation, for example while the grain is stopped.
-fn undo(
-    change: &mut StateChange<'_>,
-    id: GrainId,
-    snapshot: Guid,
-    why: &str,
-) -> Result<(), Refusal> {
-    let grain = change.grain(id)?;
-    let (name, at) = (grain.name.clone(), change.at);
-    let digests = Version::of(&grain.spec).map(|it| it.digests()).unwrap_or_default();
-    let running = change.cluster.operation_of(grain);
-    // An operation restores only once. The previous version can be on trial, too.
-    let running =
-        running.map(|it| (it.id, matches!(it.work, Work::Update { .. }) && !is_undoing(it)));
-    let message = format!("grain {name} goes back to its previous version and data: {why}");
-    let operation = match running {
-        Some((operation, true)) => operation,
-        Some((_, false)) | None => {
-            if let Some((other, _)) = running {
-                finish_with(change, other, OperationState::Failed, message.clone())?;
-            }
-            let operation = change.operation_id(id);
-            begin_for(change, operation, Work::Update { grain: id }, Phase::Undo)?;
-            operation
-        }
-    };
-    enter(change, operation, Phase::Undo)?;
-    let grain = change.grain_mut(id)?;
-    grain.stage = Stage::Restoring { operation, snapshot };
-    grain.app.undone = Some(Undone { at, why: Some(why.to_owned()), digests });
-    change.emit_warning(EventCode::UpdateUndone, EventSubject::grain(id), message);
-    Ok(())
 }
 
 /// Ends the trial of a grain that has answered, which opens its ports.
