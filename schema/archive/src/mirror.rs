@@ -67,6 +67,13 @@ impl Entry<'_> {
         };
         format!("{kind}{mode:o} {size} {st_uid}:{st_gid} {st_mtime}.{st_mtime_nsec}")
     }
+
+    /// Returns whether a copy with this stamp is equal. Its file system may store only whole seconds.
+    fn matches(&self, stamp: &[u8]) -> bool {
+        let own = self.stamp();
+        let seconds = own.rsplit_once('.').map(|it| it.0.as_bytes());
+        stamp == own.as_bytes() || stamp.strip_suffix(b".0") == seconds
+    }
 }
 
 /// Visits an entry of `parent` as `path`, and all below it. Skips the entries that disappear meanwhile.
@@ -256,7 +263,7 @@ impl<R: BufRead, W: Write> Changes<'_, R, W> {
         }
         let is_listed = self.next.as_ref().is_some_and(|(path, _)| path == entry.path);
         let listed = if is_listed { self.advance()? } else { None };
-        let differs = listed.is_none_or(|(_, stamp)| stamp != entry.stamp().as_bytes());
+        let differs = listed.is_none_or(|(_, stamp)| !entry.matches(&stamp));
         self.count += u64::from(differs);
         if !differs && (entry.stat.st_ctime as i64) < since {
             if let Some(folder) = entry.folder {

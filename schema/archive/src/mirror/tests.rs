@@ -79,6 +79,17 @@ fn change_time_reveals_a_file_with_the_same_size_and_time() {
 }
 
 #[test]
+fn copy_on_a_file_system_with_whole_seconds_is_equal() {
+    let pair = Pair::new();
+    pair.sh("touch -d @1000.5 from/z/last");
+    pair.mirror(NEVER);
+    for (time, differences) in [("1000", 0), ("1000.25", 1), ("999", 1)] {
+        pair.sh(&format!("touch -d @{time} to/z/last"));
+        assert_eq!(pair.changes(NEVER).0, differences, "{time}");
+    }
+}
+
+#[test]
 fn interrupted_copy_continues() {
     let (entries, whole) = Pair::new().changes(NEVER);
     for end in (4100..whole.len()).step_by(2500) {
