@@ -54,6 +54,11 @@ pub(super) fn in_use_hint(kind: &str, name: &str, user: &str) -> String {
             format!("remove it from `backup.targets` of each policy: scrapctl edit {user}")
         }
         HOST => "choose another name, or first remove it from `ingress` of that grain".to_owned(),
+        "secret"
+            if ["compose-source-", "compose-hashed-"].iter().any(|it| name.starts_with(it)) =>
+        {
+            format!("keep it: it contains the compose files of {user}, and is removed with it")
+        }
         "name" => "choose another name".to_owned(),
         _ => "change or remove the objects that use it first".to_owned(),
     }

@@ -33,8 +33,6 @@ use crate::api::view;
 const KEPT: usize = 8;
 /// Limit of their size before the compression.
 const JSON_MAX: usize = 4 << 20;
-const APPLY_AGAIN: &str =
-    "apply it again with `scrapctl apply -f compose.yaml`; unchanged services keep running";
 
 /// A project in the secret.
 #[derive(Clone, Serialize, Deserialize)]
@@ -143,8 +141,12 @@ impl History {
     fn shown(&self) -> ApiResult<&Stored> {
         self.projects.get(self.position()).ok_or_else(|| {
             let name = &self.manifest.metadata.name;
+            let hint = format!(
+                "if it has a compose file of up to 64 KiB, write `name: {name}` into it, and run \
+                 `scrapctl apply -f compose.yaml`. Otherwise change it with `scrapctl edit grain {name}`"
+            );
             ApiError::new(Code::NotFound, format!("the cluster has no compose project of {name}"))
-                .hint(APPLY_AGAIN)
+                .hint(hint)
         })
     }
 
