@@ -2,6 +2,7 @@
 
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::operation::Work;
+use scrap_schema::spec::FailoverMode;
 use scrap_schema::unit::Span;
 
 use super::blocked::{Blocked, BlockedReason, Subject};
@@ -120,6 +121,14 @@ impl Blocked {
         }
         let options = FailoverOptions { owner_is_off: true, ..self.failover_options(cluster) };
         let command = options.command(cluster, &self.command_argument(cluster));
+        // After the confirmation for its node, such a grain still waits for the request.
+        let needs_request = self.grain(cluster).is_some_and(|grain| {
+            cluster.policy_of(grain).failover.mode == FailoverMode::Manual
+                && failover_of(cluster, grain).is_none()
+        });
+        if needs_request {
+            return format!("make sure that node {owner} is off, then: {command}");
+        }
         format!(
             "make sure that node {owner} is off, then: scrapctl node confirm-off {owner}; for this grain alone: {command}"
         )
@@ -159,8 +168,10 @@ impl Blocked {
             BlockedReason::NoPlace { .. } => Some(place_hint(cluster, self.grain(cluster)?)),
             BlockedReason::NoPlaceFor { grain, .. } => Some(place_hint(cluster, named(grain)?)),
             BlockedReason::NeedsOperatorConfirmation { owner } => confirm(owner),
-            BlockedReason::ManualPolicy { .. }
-            | BlockedReason::StoppedThere { .. }
+            BlockedReason::ManualPolicy { .. } => {
+                Some(format!("scrapctl failover {name}; with --dry-run, it only shows the loss"))
+            }
+            BlockedReason::StoppedThere { .. }
             | BlockedReason::Disarmed { .. }
             | BlockedReason::TooManyNodesSilent { .. } => {
                 Some(format!("scrapctl failover {name} --dry-run").replace("  ", " GRAIN "))
