@@ -170,9 +170,14 @@ async function checkCommand(): Promise<void> {
   assert(!isRejected, `${command}\n${failure?.stderr ?? ''}`);
 }
 
-/** Presses the main button of the dialog. Waits for `result` and closes the dialog, or waits until it closes. */
+/** Checks the command of the dialog, and submits it. */
 export async function confirm(button: string, result?: string | RegExp): Promise<void> {
   await checkCommand();
+  await submit(button, result);
+}
+
+/** Presses the main button of the dialog. Waits for `result` and closes the dialog, or waits until it closes. */
+export async function submit(button: string, result?: string | RegExp): Promise<void> {
   await click(button, dialog());
   if (result) {
     await see(result, dialog());

@@ -1,7 +1,9 @@
 // From an empty cluster to an application with a name, a backup and a changed variable.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { app, card, click, confirm, dialog, EARLY_LOG, field, open, page, row, scenario, see } from '../browser';
+import {
+  app, card, click, confirm, dialog, EARLY_LOG, field, open, page, row, scenario, see, submit,
+} from '../browser';
 import {
   ACME_SERVER, APPLICATION, CLIENT, DASHBOARD, fill, ingress, labFolder, messages, picture, PROXY_ADDRESS, visit, write,
 } from './household';
@@ -48,7 +50,7 @@ scenario('application_gets_a_name', async () => {
   await picture('name-form');
   await click('Review', dialog());
   await see('Review the changes', dialog());
-  await confirm('Apply now', /Succeeded|Applied/);
+  await submit('Apply now', /Succeeded|Applied/);
   await open('');
   await see(APPLICATION, app('notes'));
   await visit('Buy milk', (tab) => tab.waitForURL(`https://${APPLICATION}/`));
@@ -80,7 +82,7 @@ scenario('changed_variable_reaches_the_application_and_is_undone', async () => {
   await fill({ 'New value of TITLE': 'Shopping' });
   await picture('variable');
   await click('Review');
-  await confirm('Apply now', 'Succeeded');
+  await submit('Apply now', 'Succeeded');
   await visit('Shopping');
   await open('grains/notes/compose');
   await click('Undo the last change');
