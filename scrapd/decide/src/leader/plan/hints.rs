@@ -62,6 +62,10 @@ pub(crate) fn place_hint(cluster: &Cluster, grain: &Grain) -> String {
     platform_hint(cluster, grain).unwrap_or_else(|| no_place_hint(cluster, grain))
 }
 
+fn request_hint(grain: &str) -> String {
+    format!("scrapctl failover {grain}; with --dry-run, it only shows the loss")
+}
+
 fn rolled_back_hint(grain: &str) -> String {
     format!(
         "see the log: scrapctl logs {grain}; or stop it, then it moves without a start: scrapctl stop {grain}"
@@ -168,9 +172,7 @@ impl Blocked {
             BlockedReason::NoPlace { .. } => Some(place_hint(cluster, self.grain(cluster)?)),
             BlockedReason::NoPlaceFor { grain, .. } => Some(place_hint(cluster, named(grain)?)),
             BlockedReason::NeedsOperatorConfirmation { owner } => confirm(owner),
-            BlockedReason::ManualPolicy { .. } => {
-                Some(format!("scrapctl failover {name}; with --dry-run, it only shows the loss"))
-            }
+            BlockedReason::ManualPolicy { .. } => Some(request_hint(&name)),
             BlockedReason::StoppedThere { .. }
             | BlockedReason::Disarmed { .. }
             | BlockedReason::TooManyNodesSilent { .. } => {
