@@ -32,7 +32,7 @@ scenario('page_explains_the_loss_of_its_node', async () => {
   await until('another node serves the page', async () => (await servingNode()) !== victim);
   await see('down', app('ledger'));
   const problems = page.getByRole('region', { name: 'Problems' });
-  await click(`Confirm that ${victim} is off`, problems);
+  await click('Fail over ledger', problems);
   await click('Cancel', dialog());
   await until('the node is one problem', async () => (await problems.getByRole('listitem').count()) === 1);
   await see('1 problem needs you');
