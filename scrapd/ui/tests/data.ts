@@ -39,12 +39,24 @@ scenario('file_of_a_snapshot_is_downloaded_and_put_back', async () => {
   assert.equal(await content(), 'first');
 });
 
-scenario('folder_of_a_snapshot_is_put_back', async () => {
+scenario('folder_is_put_back_and_only_the_snapshot_of_an_old_restore_is_removed', async () => {
+  const list = () => read<Schemas['SnapshotsView']>('/v1/grains/wiki/snapshots');
+  const names = async () => (await list()).snapshots.flatMap((it) => it.name ?? []).sort();
+  const earlier = await names();
+  assert.match(earlier.join(' '), /^before-put-back-\S+ monday$/);
+  await page.route('**/wiki/snapshots', async (route) => {
+    if (route.request().method() !== 'GET') return route.fallback();
+    const json = await list();
+    for (const it of json.snapshots) if (earlier.includes(it.name ?? '')) it.created = '2020-01-01T00:00:00Z';
+    return route.fulfill({ json });
+  });
   await inWiki('rm -r pages');
   await click('Top');
   await click('Put back', row('pages'));
   await confirm('Put it back', 'is restored');
+  await page.unroute('**/wiki/snapshots');
   assert.equal(await content(), 'first');
+  assert.deepEqual((await names()).map((it) => earlier.includes(it)), [false, true]);
 });
 
 scenario('snapshot_is_cloned_restored_and_deleted', async () => {
