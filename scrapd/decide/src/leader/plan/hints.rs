@@ -62,7 +62,7 @@ pub(crate) fn place_hint(cluster: &Cluster, grain: &Grain) -> String {
     platform_hint(cluster, grain).unwrap_or_else(|| no_place_hint(cluster, grain))
 }
 
-fn request_hint(grain: &str) -> String {
+fn manual_failover_hint(grain: &str) -> String {
     format!("scrapctl failover {grain}; with --dry-run, it only shows the loss")
 }
 
@@ -172,7 +172,7 @@ impl Blocked {
             BlockedReason::NoPlace { .. } => Some(place_hint(cluster, self.grain(cluster)?)),
             BlockedReason::NoPlaceFor { grain, .. } => Some(place_hint(cluster, named(grain)?)),
             BlockedReason::NeedsOperatorConfirmation { owner } => confirm(owner),
-            BlockedReason::ManualPolicy { .. } => Some(request_hint(&name)),
+            BlockedReason::ManualPolicy { .. } => Some(manual_failover_hint(&name)),
             BlockedReason::StoppedThere { .. }
             | BlockedReason::Disarmed { .. }
             | BlockedReason::TooManyNodesSilent { .. } => {
