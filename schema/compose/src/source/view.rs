@@ -13,9 +13,9 @@ const SETTINGS: &str = "TZ TIMEZONE LANG LANGUAGE LOCALE UID GID PUID PGID UMASK
 /// Parts of the names of variables and files that can contain a secret.
 const SECRETS: [&str; 9] =
     ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "SALT", "PRIVATE", "AUTH", "_PWD"];
-/// A shorter value of a variable can occur in a file by chance.
+/// Minimum length of a password that hides a file. A shorter one can occur in the file by chance.
 const PASSWORD_MIN: usize = 8;
-/// Few names with a digit are this long.
+/// Minimum length of a word with a digit that counts as a generated secret.
 const RANDOM_MIN: usize = 16;
 
 fn names_a_secret(name: &str) -> bool {
@@ -93,6 +93,7 @@ pub fn variables(source: &ProjectSource) -> Vec<SourceVariable> {
     all
 }
 
+/// Returns the variables with all their values, including those that users must not see.
 fn assignments(source: &ProjectSource) -> Vec<SourceVariable> {
     let mut all: Vec<SourceVariable> = Vec::new();
     let mut add = |file: &str, name: &str, value: &str| {
