@@ -240,7 +240,8 @@ fn document(tree: &SourceTree) -> (Option<Manifest>, Vec<FieldError>) {
     if let Some(ManifestKind::Grain(spec)) = &mut kind
         && !tree.has("/spec/stop/timeout")
     {
-        spec.stop.timeout = Stop::default_for(spec).timeout;
+        let timeout = Stop::default_for(spec).timeout;
+        spec.program_mut().into_iter().for_each(|it| it.stop.timeout = timeout);
     }
     faults.truncate(FAULTS_MAX);
     for fault in faults.iter_mut().filter(|fault| fault.line.is_none()) {

@@ -76,8 +76,8 @@ pub fn has_all(labels: &Labels, wanted: &Labels) -> bool {
     wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
 }
 
-// The fields of `GrainDocument`, in the order in which they are written. `GrainSpec` has the shared ones, and one
-// `workload` in place of the others.
+// The fields of `GrainDocument`, in the order in which they are written. The labels say where each one is after the
+// conversion: in a variant of `Workload`, in `Program`, or in `GrainSpec`.
 document::spec_and_document! {
     @workload
     /// The base system: the name of an imported template, or `process` for a program of the node without isolation.
@@ -93,7 +93,7 @@ document::spec_and_document! {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
 
-    @shared
+    @program
     /// Environment of the program, in addition to `SCRAP_GRAIN`, `SCRAP_EPOCH`, `SCRAP_NODE` and `SCRAP_DATA`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
@@ -102,9 +102,11 @@ document::spec_and_document! {
     /// memory, and only on the node where the grain runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secrets: Vec<Name>,
+    @spec
     /// Reserved resources and limits.
     #[serde(default)]
     pub resources: Resources,
+    @program
     /// Volumes, and directories of the node, that the grain mounts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeMount>,
@@ -136,15 +138,19 @@ document::spec_and_document! {
     /// How the owner checks whether the grain is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    @spec
     /// Name of the policy that protects the grain.
     #[serde(rename = "protect", default = "default_policy")]
     pub policy: Name,
+    @program
     /// How the grain is prepared for a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<GrainBackup>,
+    @spec
     /// Requirements and preferences for the node of the grain.
     #[serde(rename = "place", default, skip_serializing_if = "is_default")]
     pub placement: Placement,
+    @program
     /// How the grain is stopped.
     #[serde(default)]
     pub stop: Stop,
@@ -173,10 +179,38 @@ fn has_default_egress(rules: &[Egress]) -> bool {
     rules == Egress::default_rules()
 }
 
+impl Default for Program {
+    fn default() -> Self {
+        Self {
+            env: BTreeMap::new(),
+            secrets: Vec::new(),
+            volumes: Vec::new(),
+            devices: Vec::new(),
+            network: None,
+            second_network: None,
+            ingress: Vec::new(),
+            egress: Egress::default_rules(),
+            proxy: None,
+            tunnel: None,
+            health: None,
+            backup: None,
+            stop: Stop::default(),
+            running: default_running(),
+        }
+    }
+}
+
+impl Program {
+    /// Returns the networks, for a change.
+    pub fn networks_mut(&mut self) -> impl Iterator<Item = &mut GrainNetwork> {
+        self.network.iter_mut().chain(&mut self.second_network)
+    }
+}
+
 impl GrainSpec {
     /// Returns the networks of the grain.
     pub fn networks(&self) -> impl Iterator<Item = &GrainNetwork> {
-        self.network.iter().chain(&self.second_network)
+        self.program().network.iter().chain(&self.program().second_network)
     }
 
     /// Returns the maximum number of processes of the grain. Zero means that only the machine limits them.
@@ -191,10 +225,11 @@ impl GrainSpec {
     /// gets the time that its services need.
     #[must_use]
     pub fn stop_timeout(&self) -> Span {
-        let is_default = self.stop.timeout == Stop::default_for(self).timeout;
+        let timeout = self.program().stop.timeout;
+        let is_default = timeout == Stop::default_for(self).timeout;
         let needed =
             self.app().filter(|_| is_default).map(|it| it.stop_duration() + Span::from_secs(10));
-        self.stop.timeout.max(needed.unwrap_or(Span::ZERO))
+        timeout.max(needed.unwrap_or(Span::ZERO))
     }
 
     /// Returns the processor architecture of an application.

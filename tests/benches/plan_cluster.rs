@@ -22,7 +22,7 @@ use scrap_schema::node::{
 };
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
 use scrap_schema::spec::{
-    Egress, GrainSpec, Labels, NodeSpec, Placement, Policy, Resources, Stop, Workload,
+    GrainSpec, Labels, NodeSpec, Placement, Policy, Program, Resources, Workload,
 };
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::timing::Timing;
@@ -245,24 +245,13 @@ fn spec(id: u64) -> GrainSpec {
     let apart = Labels::from([("app".to_owned(), format!("a{}", id + 1))]);
     let apart_from = if id.is_multiple_of(100) { vec![apart] } else { Vec::new() };
     GrainSpec {
-        volumes: Vec::new(),
-        devices: Vec::new(),
-        backup: None,
-        workload: Workload::Process { command: vec!["serve".to_owned()] },
-        env: BTreeMap::new(),
-        secrets: Vec::new(),
+        workload: Workload::Process {
+            command: vec!["serve".to_owned()],
+            program: Program::default(),
+        },
         resources: Resources::default(),
-        network: None,
-        second_network: None,
-        ingress: Vec::new(),
-        proxy: None,
-        tunnel: None,
-        egress: Egress::default_rules(),
-        health: None,
         policy: Policy::standard_name(),
         placement: Placement { apart_from, ..Placement::default() },
-        stop: Stop::default(),
-        running: true,
     }
 }
 

@@ -116,7 +116,7 @@ async fn keep_emergency_changes(git: &Repository<'_>) -> anyhow::Result<()> {
     assert_eq!(git.state("wiki").await?, "unset first");
     git.lab.ctl(&["stop", "wiki"]).await?;
     git.change("sed -i s/1GiB/2GiB/ wiki/compose.yaml", "is applied").await?;
-    assert!(!git.lab.api.grain("wiki").await?.spec.running);
+    assert!(!git.lab.api.grain("wiki").await?.spec.program().running);
     Ok(())
 }
 

@@ -82,7 +82,7 @@ async fn public_ports_follow_their_grains_and_nothing_else_is_reachable() -> any
     distrust_vps(&it).await?;
 
     it.ctl("clone mail twin").await?;
-    assert_eq!(it.lab.api.grain("twin").await?.spec.tunnel, None);
+    assert_eq!(it.lab.api.grain("twin").await?.spec.program().tunnel, None);
     it.ctl("migrate proxy").await?;
     sees_client(&it, VPS).await?;
     for grain in ["proxy", "web"] {

@@ -118,14 +118,14 @@ fn service(spec: &GrainSpec, app: &App, service: &Service) -> Value {
     // What no service names goes to all of them.
     let gets =
         |names: &dyn Fn(&Service) -> bool| names(service) || !app.services.values().any(names);
-    let devices = spec
-        .devices
-        .iter()
-        .filter(|device| gets(&|it| it.devices.iter().any(|it| it.starts_with(&device.target()))));
-    let secrets = spec
-        .secrets
-        .iter()
-        .filter(|name| app.secret.as_ref() != Some(name) && gets(&|it| it.secrets.contains(name)));
+    let devices =
+        spec.program().devices.iter().filter(|device| {
+            gets(&|it| it.devices.iter().any(|it| it.starts_with(&device.target())))
+        });
+    let secrets =
+        spec.program().secrets.iter().filter(|name| {
+            app.secret.as_ref() != Some(name) && gets(&|it| it.secrets.contains(name))
+        });
     let secrets = secrets.map(|it| json!(format!("./{SECRETS}/{it}:/run/secrets/{it}:ro")));
     let own = json!({
         "image": image.parse().map_or_else(|_| image.clone(), |it: ImageReference| it.tagged()),
@@ -247,7 +247,7 @@ pub fn is_for_all(rule: &Ingress) -> bool {
 }
 
 fn port(spec: &GrainSpec, PublishedPort { port, target, protocol }: &PublishedPort) -> String {
-    let is_open = spec.ingress.iter().any(|rule| {
+    let is_open = spec.program().ingress.iter().any(|rule| {
         let has_port = rule.port == Some(*port)
             || rule.ports.is_some_and(|it| (it.first..=it.last).contains(port));
         has_port && rule.protocol.each(true).contains(protocol) && is_for_all(rule)

@@ -25,7 +25,8 @@ impl Project {
     /// Returns whether the grain should get the network of the cluster, because nothing names its network.
     #[must_use]
     pub fn wants_network(&self, present: Option<&Manifest>) -> bool {
-        let has_network = present.and_then(spec_of).is_some_and(|it| it.network.is_some());
+        let has_network =
+            present.and_then(spec_of).is_some_and(|it| it.program().network.is_some());
         match self.extension.get("network") {
             None => present.is_none(),
             Some(network) => !has_network && network.is_object() && network.get("name").is_none(),
@@ -53,7 +54,7 @@ impl Project {
         let settings = |Manifest { metadata, mut kind, .. }: Manifest| {
             if let ManifestKind::Grain(spec) = &mut kind {
                 spec.app_mut().into_iter().for_each(|app| *app = App::default());
-                spec.secrets.sort();
+                spec.program_mut().into_iter().for_each(|it| it.secrets.sort());
             }
             (metadata.labels, kind)
         };

@@ -360,10 +360,12 @@ prop_compose! {
         running: bool,
     ) -> GrainSpec {
         let mut spec: GrainSpec = serde_json::from_str("{}").unwrap();
-        spec.workload = crate::spec::Workload::Process { command: [vec!["run".to_owned()], arguments].concat() };
-        (spec.env, spec.policy, spec.running, spec.placement.require) = (env, policy, running, require);
+        let mut program = crate::spec::Program { env, running, ..Default::default() };
+        program.stop.timeout = Span::from_ms(timeout);
+        let command = [vec!["run".to_owned()], arguments].concat();
+        spec.workload = crate::spec::Workload::Process { command, program };
+        (spec.policy, spec.placement.require) = (policy, require);
         (spec.resources.cpu, spec.resources.memory) = (MilliCpu(cpu), Bytes(memory));
-        spec.stop.timeout = Span::from_ms(timeout);
         spec
     }
 }

@@ -3,23 +3,32 @@
 use std::collections::BTreeMap;
 
 use super::{GrainSpec, Health};
+use crate::problem::FieldError;
 
 impl GrainSpec {
     /// Sets environment variables. If a health check uses the port that one of them contained, it uses the new port.
     /// Otherwise it would check the grain from which this one was created.
-    pub fn change_env(&mut self, changes: BTreeMap<String, String>) {
+    ///
+    /// # Errors
+    /// If a volume is to get variables.
+    pub fn change_env(&mut self, changes: BTreeMap<String, String>) -> Result<(), FieldError> {
+        let Some(program) = self.program_mut() else {
+            let error = FieldError::new("/env", "a volume has no program that reads variables");
+            return if changes.is_empty() { Ok(()) } else { Err(error.with_hint("remove them")) };
+        };
         let mut new_ports = BTreeMap::new();
         for (key, value) in changes {
             let new = port(&value);
-            let old = self.env.insert(key, value);
+            let old = program.env.insert(key, value);
             if let (Some(old), Some(new)) = (old.as_deref().and_then(port), new) {
                 new_ports.entry(old).or_insert(new);
             }
         }
-        for port in self.health.iter_mut().flat_map(ports) {
+        for port in program.health.iter_mut().flat_map(ports) {
             let old = *port;
             *port = new_ports.get(&old).copied().unwrap_or(old);
         }
+        Ok(())
     }
 }
 
@@ -68,10 +77,24 @@ mod tests {
             (json!({"PORT": "none", "NEW": "8080", "WORKERS": "8"}), [8080, 8081, 9000]),
         ] {
             let mut spec: GrainSpec = serde_json::from_value(spec.clone()).unwrap();
-            spec.change_env(serde_json::from_value(changes.clone()).unwrap());
-            let found: Vec<u16> =
-                spec.health.iter_mut().flat_map(ports).map(|port| *port).collect();
+            spec.change_env(serde_json::from_value(changes.clone()).unwrap()).unwrap();
+            let found: Vec<u16> = spec
+                .program_mut()
+                .unwrap()
+                .health
+                .iter_mut()
+                .flat_map(ports)
+                .map(|port| *port)
+                .collect();
             assert_eq!(found, expected, "{changes}");
         }
+    }
+
+    #[test]
+    fn volume_gets_no_variables() {
+        let mut spec: GrainSpec = serde_json::from_value(json!({"template": "VOLUME"})).unwrap();
+        spec.change_env(BTreeMap::new()).unwrap();
+        let error = spec.change_env([("PORT".to_owned(), "80".to_owned())].into()).unwrap_err();
+        assert_eq!(error.pointer, "/env");
     }
 }

@@ -225,13 +225,14 @@ impl Ingress {
 impl GrainSpec {
     /// Returns the names of the grain.
     pub fn hosts(&self) -> impl Iterator<Item = &HostName> {
-        self.ingress.iter().filter_map(|rule| rule.host.as_ref())
+        self.program().ingress.iter().filter_map(|rule| rule.host.as_ref())
     }
 
     /// Returns the rule with the name of the dashboard, if this is the proxy.
     #[must_use]
     pub fn dashboard(&self) -> Option<&Ingress> {
-        self.proxy.as_ref().and_then(|_| self.ingress.iter().find(|rule| rule.host.is_some()))
+        let program = self.program();
+        program.proxy.as_ref().and_then(|_| program.ingress.iter().find(|it| it.host.is_some()))
     }
 
     /// Removes the names that match. A port stays open only if its rule has `from`.
@@ -240,7 +241,8 @@ impl GrainSpec {
             true => rule.without_host(),
             false => Some(rule.clone()),
         };
-        self.ingress = self.ingress.iter().filter_map(kept).collect();
+        let Some(program) = self.program_mut() else { return };
+        program.ingress = program.ingress.iter().filter_map(kept).collect();
     }
 }
 

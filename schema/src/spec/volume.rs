@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Egress, GrainSpec, Placement, Resources, Stop, Workload, default_policy};
+use super::{GrainSpec, Placement, Resources, Workload, default_policy};
 use crate::id::{GrainId, Name};
 use crate::unit::{Bytes, MilliCpu};
 
@@ -109,27 +109,34 @@ impl VolumeMount {
 impl GrainSpec {
     /// Returns the names of the volumes that the grain mounts.
     pub fn volume_names(&self) -> impl Iterator<Item = &Name> {
-        self.volumes.iter().filter_map(|mount| mount.name.as_ref())
+        self.program().volumes.iter().filter_map(|mount| mount.name.as_ref())
     }
 
     /// Returns the names of the volumes that the grain can change.
     pub fn written_volumes(&self) -> impl Iterator<Item = &Name> {
-        self.volumes.iter().filter(|mount| !mount.read_only).filter_map(|mount| mount.name.as_ref())
+        self.program()
+            .volumes
+            .iter()
+            .filter(|mount| !mount.read_only)
+            .filter_map(|mount| mount.name.as_ref())
     }
 
     /// Returns the names of the directories that the node of the grain must offer.
     pub fn directories(&self) -> impl Iterator<Item = &Name> {
-        self.volumes.iter().filter_map(|mount| mount.directory.as_ref())
+        self.program().volumes.iter().filter_map(|mount| mount.directory.as_ref())
     }
 
     /// Changes the spec of a copy of a grain, so that it takes nothing from the original and cannot change shared files.
     pub fn share_nothing_writable(&mut self) {
-        self.replace_adoption(None);
-        self.devices.clear();
-        if self.is_isolated() {
-            self.volumes.iter_mut().for_each(|mount| mount.read_only = true);
-        } else {
-            self.volumes.clear();
+        match &mut self.workload {
+            Workload::Process { program, .. } => {
+                (program.devices, program.volumes) = (vec![], vec![])
+            }
+            Workload::System { program, .. } | Workload::Application { program, .. } => {
+                program.devices.clear();
+                program.volumes.iter_mut().for_each(|mount| mount.read_only = true);
+            }
+            Workload::Volume { adopt, .. } => *adopt = None,
         }
     }
 }
@@ -137,26 +144,8 @@ impl GrainSpec {
 impl From<VolumeSpec> for GrainSpec {
     fn from(VolumeSpec { size, policy, placement, pool, adopt }: VolumeSpec) -> Self {
         let (cpu, memory, disk) = (MilliCpu(0), Bytes(0), size.unwrap_or_default());
-        Self {
-            workload: Workload::Volume { pool, adopt },
-            env: [].into(),
-            secrets: Vec::new(),
-            resources: Resources { cpu, memory, disk, ..Resources::default() },
-            volumes: Vec::new(),
-            devices: Vec::new(),
-            network: None,
-            second_network: None,
-            ingress: Vec::new(),
-            egress: Egress::default_rules(),
-            proxy: None,
-            tunnel: None,
-            health: None,
-            policy,
-            backup: None,
-            placement,
-            stop: Stop::default(),
-            running: false,
-        }
+        let resources = Resources { cpu, memory, disk, ..Resources::default() };
+        Self { workload: Workload::Volume { pool, adopt }, resources, policy, placement }
     }
 }
 

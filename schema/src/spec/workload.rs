@@ -1,18 +1,23 @@
 //! The four kinds of grains, each with the fields that only it has.
 
+use std::sync::LazyLock;
+
 use self::Workload::{Application, Process, System, Volume};
 use super::app::App;
-use super::{Adoption, GrainSpec, Template};
+use super::{Adoption, GrainSpec, Program, Template};
 use crate::id::Name;
 
 /// What a grain runs. Code whose behaviour depends on this matches all variants, so that the compiler lists it when one
 /// is added.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "most grains have a program")]
 pub enum Workload {
     /// A program of the node, without isolation.
     Process {
         /// The program and its arguments.
         command: Vec<String>,
+        /// Its settings.
+        program: Program,
     },
     /// A whole system in a container or jail.
     System {
@@ -20,9 +25,16 @@ pub enum Workload {
         template: Name,
         /// Replaces the init of the template, unless it is empty.
         command: Vec<String>,
+        /// Its settings.
+        program: Program,
     },
     /// Services from OCI images in one container.
-    Application(App),
+    Application {
+        /// The services.
+        app: App,
+        /// Its settings.
+        program: Program,
+    },
     /// Files without a program, which other grains mount.
     Volume {
         /// The pool that it prefers.
@@ -32,13 +44,47 @@ pub enum Workload {
     },
 }
 
+impl Program {
+    /// Returns the values that the document of a volume has in place of a program.
+    pub(super) fn none() -> Self {
+        Self { running: false, ..Self::default() }
+    }
+}
+
 impl GrainSpec {
+    /// Returns the settings of the program. Those of a volume are constant: it does not run, and uses nothing.
+    #[must_use]
+    pub fn program(&self) -> &Program {
+        static NONE: LazyLock<Program> = LazyLock::new(Program::none);
+        match &self.workload {
+            Process { program, .. } | System { program, .. } | Application { program, .. } => {
+                program
+            }
+            Volume { .. } => &NONE,
+        }
+    }
+
+    /// Returns the settings of the program for a change, unless the grain is a volume.
+    pub fn program_mut(&mut self) -> Option<&mut Program> {
+        match &mut self.workload {
+            Process { program, .. } | System { program, .. } | Application { program, .. } => {
+                Some(program)
+            }
+            Volume { .. } => None,
+        }
+    }
+
+    /// Sets whether the program should run, if the grain has one.
+    pub fn set_running(&mut self, running: bool) {
+        self.program_mut().into_iter().for_each(|it| it.running = running);
+    }
+
     /// Returns whether this is the stored form of a [`super::VolumeSpec`].
     #[must_use]
     pub fn is_volume(&self) -> bool {
         match self.workload {
             Volume { .. } => true,
-            Process { .. } | System { .. } | Application(_) => false,
+            Process { .. } | System { .. } | Application { .. } => false,
         }
     }
 
@@ -46,7 +92,7 @@ impl GrainSpec {
     #[must_use]
     pub fn is_isolated(&self) -> bool {
         match self.workload {
-            System { .. } | Application(_) => true,
+            System { .. } | Application { .. } => true,
             Process { .. } | Volume { .. } => false,
         }
     }
@@ -57,7 +103,7 @@ impl GrainSpec {
         match &self.workload {
             Process { .. } => Template::Process,
             System { template, .. } => Template::Named(template.clone()),
-            Application(_) => Template::Oci,
+            Application { .. } => Template::Oci,
             Volume { .. } => Template::Volume,
         }
     }
@@ -66,8 +112,8 @@ impl GrainSpec {
     #[must_use]
     pub fn command(&self) -> &[String] {
         match &self.workload {
-            Process { command } | System { command, .. } => command,
-            Application(_) | Volume { .. } => &[],
+            Process { command, .. } | System { command, .. } => command,
+            Application { .. } | Volume { .. } => &[],
         }
     }
 
@@ -75,7 +121,7 @@ impl GrainSpec {
     #[must_use]
     pub fn app(&self) -> Option<&App> {
         match &self.workload {
-            Application(app) => Some(app),
+            Application { app, .. } => Some(app),
             Process { .. } | System { .. } | Volume { .. } => None,
         }
     }
@@ -83,7 +129,7 @@ impl GrainSpec {
     /// Like [`Self::app`], for a change.
     pub fn app_mut(&mut self) -> Option<&mut App> {
         match &mut self.workload {
-            Application(app) => Some(app),
+            Application { app, .. } => Some(app),
             Process { .. } | System { .. } | Volume { .. } => None,
         }
     }
@@ -93,7 +139,7 @@ impl GrainSpec {
     pub fn pool(&self) -> Option<&Name> {
         match &self.workload {
             Volume { pool, .. } => pool.as_ref(),
-            Process { .. } | System { .. } | Application(_) => None,
+            Process { .. } | System { .. } | Application { .. } => None,
         }
     }
 
@@ -102,7 +148,7 @@ impl GrainSpec {
     pub fn adoption(&self) -> Option<&Adoption> {
         match &self.workload {
             Volume { adopt, .. } => adopt.as_ref(),
-            Process { .. } | System { .. } | Application(_) => None,
+            Process { .. } | System { .. } | Application { .. } => None,
         }
     }
 
@@ -110,7 +156,7 @@ impl GrainSpec {
     pub fn replace_adoption(&mut self, new: Option<Adoption>) -> Option<Adoption> {
         match &mut self.workload {
             Volume { adopt, .. } => std::mem::replace(adopt, new),
-            Process { .. } | System { .. } | Application(_) => None,
+            Process { .. } | System { .. } | Application { .. } => None,
         }
     }
 }

@@ -55,7 +55,7 @@ pub(super) async fn new(ctx: &Ctx, args: ComposeNewArgs) -> Result<()> {
         .filter_map(|(key, value)| key.into_string().ok().zip(value.into_string().ok()));
     let context = Context {
         source: source.to_string(),
-        proxy: grains.iter().find_map(|it| it.spec.proxy.clone()),
+        proxy: grains.iter().find_map(|it| it.spec.program().proxy.clone()),
         grains: grains.into_iter().map(|it| it.metadata.name).collect(),
         environment: environment.collect(),
     };

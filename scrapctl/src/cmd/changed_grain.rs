@@ -12,7 +12,7 @@ use crate::render::text::clean;
 /// applies to starts as well: the present one has the previous manifest.
 pub(crate) async fn start_of(ctx: &Ctx, grain: &str) -> Result<Option<OperationView>> {
     let mut view: GrainView = ctx.client.get(&["grains", grain]).await?;
-    if !view.spec.running {
+    if !view.spec.program().running {
         return Ok(None);
     }
     if let Some(id) = view.status.operation {

@@ -138,7 +138,7 @@ impl Export<'_> {
     /// Writes the secrets of the cluster, and returns that of the application.
     async fn secrets(&self, app: &App) -> Result<PrivateValues> {
         let mut values = PrivateValues::default();
-        for secret in &self.grain.spec.secrets {
+        for secret in &self.grain.spec.program().secrets {
             let call = self.download("download").query("path", format!("/run/secrets/{secret}"));
             let read = self.ctx.client.send(&call).await?;
             match app.secret.as_ref() == Some(secret) {
@@ -166,7 +166,7 @@ impl Export<'_> {
                 configuration(path).map_err(|error| CommandFailure::unreadable(&*path, error))?;
             let declared =
                 config["config"]["Volumes"].as_object().into_iter().flat_map(|it| it.keys());
-            service.mounts = service.all_mounts(name, declared, &self.grain.spec.volumes);
+            service.mounts = service.all_mounts(name, declared, &self.grain.spec.program().volumes);
         }
         Ok(())
     }
@@ -194,7 +194,7 @@ impl Export<'_> {
     fn note_rest(&self, is_stopped: bool) {
         let (note, spec) =
             (|text: &str| self.ctx.print.note(&format!("note: {text}")), &self.grain.spec);
-        for volume in &spec.volumes {
+        for volume in &spec.program().volumes {
             let name = volume.source();
             note(&match volume.name {
                 Some(_) => format!(
@@ -205,13 +205,13 @@ impl Export<'_> {
                 }
             });
         }
-        if !spec.ingress.iter().all(export::is_for_all) {
+        if !spec.program().ingress.iter().all(export::is_for_all) {
             note("ports with a host name or with `from` are published only on 127.0.0.1");
         }
         if !rustix::process::geteuid().is_root() {
             note("all files belong to you; export as root to keep their owners");
         }
-        if spec.running && !is_stopped {
+        if spec.program().running && !is_stopped {
             note(
                 "the grain still runs, and the project lacks what it writes from now on; `--stop` prevents this",
             );

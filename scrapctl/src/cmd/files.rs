@@ -187,7 +187,7 @@ pub(crate) async fn remove(ctx: &Ctx, args: &FilesRmArgs) -> Result<()> {
     let GrainView { spec, .. } = ctx.get_object(GRAIN, grain).await?;
     let mut mounts =
         spec.app().into_iter().flat_map(|it| it.services.values()).flat_map(|it| &it.mounts);
-    if spec.running
+    if spec.program().running
         && mounts.any(|it| {
             it.kind != MountKind::Shared && Path::new("/volumes").join(&it.source).starts_with(path)
         })

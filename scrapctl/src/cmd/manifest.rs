@@ -185,7 +185,7 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
     }
     for manifest in &mut manifests {
         if let ManifestKind::Grain(spec) = &mut manifest.kind {
-            spec.running &= !options.stopped;
+            spec.set_running(spec.program().running && !options.stopped);
             manifest.metadata.labels.extend(options.labels.clone());
             manifest.metadata.annotations.extend(options.annotations.clone());
         }

@@ -149,7 +149,7 @@ async fn find_correction(ctx: &Ctx, operation: &OperationView) -> Option<String>
     }
     let name = &grain.metadata.name;
     // The command often contains the port of the original.
-    let has_both = !grain.spec.env.is_empty() && !grain.spec.command().is_empty();
+    let has_both = !grain.spec.program().env.is_empty() && !grain.spec.command().is_empty();
     let note = match operation.kind == "clone" && has_both {
         true => format!("`--env` does not change the command of {name}; "),
         false => String::new(),

@@ -48,7 +48,7 @@ pub(super) async fn note_address(ctx: &Ctx, grain: &Name) {
     }
     let read = ctx.client.get::<GrainView>(&["grains", grain.as_str()]).await;
     if let Some(address) = read.iter().find_map(|it| it.status.address) {
-        let ports = open_ports(read.iter().flat_map(|it| &it.spec.ingress));
+        let ports = open_ports(read.iter().flat_map(|it| &it.spec.program().ingress));
         ctx.print.note(&format!("grain {grain} has the address {address}{ports}"));
     }
     for route in read.iter().flat_map(|it| &it.status.routes) {
@@ -75,7 +75,7 @@ fn open_ports<'a>(rules: impl Iterator<Item = &'a Ingress>) -> String {
 
 async fn find(ctx: &Ctx) -> Result<Option<GrainView>> {
     let grains: Vec<GrainView> = ctx.read(ApiCall::get(&["grains"])).await?;
-    Ok(grains.into_iter().find(|grain| grain.spec.proxy.is_some()))
+    Ok(grains.into_iter().find(|grain| grain.spec.program().proxy.is_some()))
 }
 
 async fn info(ctx: &Ctx) -> Result<()> {
@@ -98,7 +98,7 @@ async fn create(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<()> {
             (new_grain(ctx, args).await?, Vec::new())
         }
     };
-    let before = present.as_ref().and_then(|it| it.spec.proxy.as_ref());
+    let before = present.as_ref().and_then(|it| it.spec.program().proxy.as_ref());
     let mut grain = app::parse_manifest("the options", &with_options(document, before, args))?;
     app::pin_images(ctx, &mut grain, !args.dry_run).await?;
     manifests.push(grain);
@@ -141,8 +141,9 @@ fn changed_settings(present: &GrainView, args: &ProxyCreateArgs) -> Result<Vec<S
         all.extend(acme.into_iter().map(|(key, value)| (format!("acme.{key}"), value)));
         all
     };
-    let (mut before, mut after) = (keys(json!(present.spec.proxy)), keys(json!(settings(args))));
-    let tunnel = present.spec.tunnel.as_ref().map(|it| &it.endpoint);
+    let (mut before, mut after) =
+        (keys(json!(present.spec.program().proxy)), keys(json!(settings(args))));
+    let tunnel = present.spec.program().tunnel.as_ref().map(|it| &it.endpoint);
     for (all, tunnel, dashboard) in [
         (&mut before, tunnel, present.spec.dashboard()),
         (&mut after, args.tunnel.as_ref(), dashboard(args).as_ref()),
@@ -157,7 +158,7 @@ fn changed_settings(present: &GrainView, args: &ProxyCreateArgs) -> Result<Vec<S
         omitted.push("the options of Traefik");
     }
     if !args.no_keep_mac
-        && present.spec.network.as_ref().is_some_and(|it| it.keep_mac == Some(false))
+        && present.spec.program().network.as_ref().is_some_and(|it| it.keep_mac == Some(false))
     {
         omitted.push("--no-keep-mac");
     }

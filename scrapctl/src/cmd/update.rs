@@ -44,7 +44,7 @@ pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<()> {
     let result = run(args.yes).await;
     match result.as_ref().err().and_then(refused_conversion) {
         Some(why) if ctx.settings.environment.stdin_tty && ctx.is_for_people() => {
-            let grace = view.spec.health.as_ref().map(|it| it.grace).unwrap_or_default();
+            let grace = view.spec.program().health.as_ref().map(|it| it.grace).unwrap_or_default();
             let question = format!(
                 "{why}\nThis converts the data. The application is down meanwhile, for at most its `health.grace` of {grace}."
             );

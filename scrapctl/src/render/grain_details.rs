@@ -66,19 +66,19 @@ fn headline(grain: &GrainView, theme: Theme) -> String {
 
 fn network_facts(text: &mut String, grain: &GrainView, clock: &LocalClock) {
     let (spec, status) = (&grain.spec, &grain.status);
-    if let Some(network) = &spec.network {
+    if let Some(network) = &spec.program().network {
         let mac = status.mac.as_deref().map_or(String::new(), |mac| format!(", {}", clean(mac)));
         let addresses = join(status.address, status.address6, " ");
         text.field("address", format!("{addresses} ({}{mac})", network.name));
     }
-    if let Some(network) = &spec.second_network {
+    if let Some(network) = &spec.program().second_network {
         let addresses = join(status.second_address, status.second_address6, " ");
         text.field("2nd address", format!("{addresses} ({})", network.name));
     }
     for route in &status.routes {
         text.field("host", super::routes::summary(route, clock));
     }
-    if let Some((tunnel, view)) = spec.tunnel.as_ref().zip(status.tunnel.as_ref()) {
+    if let Some((tunnel, view)) = spec.program().tunnel.as_ref().zip(status.tunnel.as_ref()) {
         text.field("tunnel", super::routes::tunnel_summary(tunnel, view));
     }
     if let Some(drops) = status.egress_drops.as_ref().filter(|drops| drops.packets > 0) {

@@ -120,7 +120,7 @@ fn resolver_lines(domains: &[HostName], addresses: &[IpAddr]) -> [(&'static str,
 }
 
 fn router_steps(GrainView { spec, status, .. }: &GrainView) -> Vec<String> {
-    let keeps_mac = spec.network.as_ref().is_some_and(|it| it.keep_mac == Some(true));
+    let keeps_mac = spec.program().network.as_ref().is_some_and(|it| it.keep_mac == Some(true));
     let mac = status.mac.as_ref().filter(|_| keeps_mac);
     let steps = [
         status.address.map(|it| format!("  forward the TCP ports 80 and 443 to {it}")),
@@ -166,8 +166,8 @@ pub(crate) fn instructions(proxy: &GrainView, theme: Theme) -> String {
     let (status, title) = (&proxy.status, |text: &str| theme.paint(Tone::Strong, text));
     let addresses: Vec<IpAddr> =
         status.address.map(IpAddr::V4).into_iter().chain(status.address6.map(IpAddr::V6)).collect();
-    let domains = proxy.spec.proxy.as_ref().map_or(&[][..], |it| &it.domains);
-    let (heading, mut lines, public) = match &proxy.spec.tunnel {
+    let domains = proxy.spec.program().proxy.as_ref().map_or(&[][..], |it| &it.domains);
+    let (heading, mut lines, public) = match &proxy.spec.program().tunnel {
         Some(tunnel) => ("VPS", vps_steps(&proxy.metadata.name, tunnel), "the VPS"),
         None => ("Router", router_steps(proxy), "the public address of the router"),
     };

@@ -72,7 +72,7 @@ pub(super) fn shared_facts(text: &mut String, GrainView { spec, status, .. }: &G
         let users = users(&status.used_by);
         text.field("mounted by", if users.is_empty() { "no grain" } else { &users });
     }
-    for mount in &spec.volumes {
+    for mount in &spec.program().volumes {
         let details = [
             mount.path.as_ref().map(|path| format!(" at {}", clean(path))),
             mount.read_only.then(|| ", read-only".to_owned()),

@@ -38,8 +38,9 @@ fn failed_clone_explains_that_env_does_not_change_its_command() {
             let mut copy = grain("copy");
             copy.status.state = GrainState::Unhealthy;
             let command = [copy.spec.command(), &["8080".to_owned()]].concat();
-            copy.spec.workload = Workload::Process { command };
-            copy.spec.env.insert("PORT".to_owned(), "8081".to_owned());
+            let mut program = copy.spec.program().clone();
+            program.env.insert("PORT".to_owned(), "8081".to_owned());
+            copy.spec.workload = Workload::Process { command, program };
             ok(&copy)
         }
         _ => problem(Code::NotFound, 404, "no"),

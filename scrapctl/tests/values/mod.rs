@@ -2,7 +2,7 @@
 #![allow(dead_code, reason = "each test uses only some of the values")]
 #![allow(clippy::unwrap_used, reason = "a panic in a helper fails the test")]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use scrap_schema::api::*;
 use scrap_schema::codes::{ConditionReason, Values};
@@ -11,7 +11,7 @@ use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::node::{Addresses, NodeFacts, NodeRole, NodeUsage, RuntimeKind};
 use scrap_schema::operation::{Loss, OperationState, Phase, Summary};
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
-use scrap_schema::spec::{Egress, GrainSpec, Labels, NodeSpec, Policy, Workload};
+use scrap_schema::spec::{GrainSpec, Labels, NodeSpec, Policy, Program, Workload};
 use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -382,30 +382,17 @@ pub(crate) fn orphan() -> OrphanView {
 
 fn grain_spec() -> GrainSpec {
     GrainSpec {
-        volumes: Vec::new(),
-        devices: Vec::new(),
-        backup: None,
         workload: Workload::Process {
             command: vec!["python3".to_owned(), "-m".to_owned(), "http.server".to_owned()],
+            program: Program::default(),
         },
-        env: BTreeMap::new(),
-        secrets: Vec::new(),
         resources: scrap_schema::spec::Resources {
             cpu: MilliCpu(500),
             memory: Bytes(256 * MIB),
             disk: Bytes(1 << 30),
             ..scrap_schema::spec::Resources::default()
         },
-        network: None,
-        second_network: None,
-        ingress: Vec::new(),
-        proxy: None,
-        tunnel: None,
-        egress: Egress::default_rules(),
-        health: None,
         policy: Policy::standard_name(),
         placement: scrap_schema::spec::Placement::default(),
-        stop: scrap_schema::spec::Stop::default(),
-        running: true,
     }
 }

@@ -12,9 +12,8 @@ use scrap_schema::node::{
 };
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
-use scrap_schema::spec::{
-    Egress, GrainSpec, Labels, Placement, Resources, Stop, VolumeMount, Workload,
-};
+use scrap_schema::spec::app::App;
+use scrap_schema::spec::{GrainSpec, Labels, Placement, Program, Resources, VolumeMount, Workload};
 use scrap_schema::time::{BootTime, Now, Timestamp};
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::{Bytes, MilliCpu};
@@ -48,8 +47,7 @@ impl TestCluster {
         let mut photos = web.clone();
         (photos.id, photos.name) = (PHOTOS, "photos".parse().unwrap());
         photos.spec.workload = Workload::Volume { pool: None, adopt: None };
-        photos.spec.running = false;
-        web.spec
+        web.program_mut()
             .volumes
             .push(VolumeMount { name: Some(photos.name.clone()), ..VolumeMount::default() });
         self.cluster.names.insert(photos.name.clone(), PHOTOS);
@@ -289,29 +287,37 @@ pub(crate) fn new_node(number: u64, role: NodeRole) -> NewNode {
 
 /// Returns a system container that is cloned from this template.
 pub(crate) fn system_of(template: &str) -> Workload {
-    Workload::System { template: template.parse().unwrap(), command: vec!["serve".to_owned()] }
+    let (template, command) = (template.parse().unwrap(), vec!["serve".to_owned()]);
+    Workload::System { template, command, program: Program::default() }
+}
+
+pub(crate) fn process(command: &str) -> Workload {
+    Workload::Process { command: vec![command.to_owned()], program: Program::default() }
+}
+
+pub(crate) fn application(app: App) -> Workload {
+    Workload::Application { app, program: Program::default() }
+}
+
+/// Replaces the workload, and keeps the settings of the program.
+pub(crate) fn set_workload(spec: &mut GrainSpec, workload: Workload) {
+    let program = spec.program().clone();
+    spec.workload = workload;
+    *spec.program_mut().unwrap() = program;
+}
+
+impl Grain {
+    pub(crate) fn program_mut(&mut self) -> &mut Program {
+        self.spec.program_mut().unwrap()
+    }
 }
 
 pub(crate) fn text(name: &str) -> GrainDefinition {
     let spec = GrainSpec {
-        volumes: Vec::new(),
-        devices: Vec::new(),
-        backup: None,
-        workload: Workload::Process { command: vec!["serve".to_owned()] },
-        env: BTreeMap::new(),
-        secrets: Vec::new(),
+        workload: process("serve"),
         resources: Resources::default(),
-        network: None,
-        second_network: None,
-        ingress: Vec::new(),
-        proxy: None,
-        tunnel: None,
-        egress: Egress::default_rules(),
-        health: None,
         policy: "prompt".parse().unwrap(),
         placement: Placement::default(),
-        stop: Stop::default(),
-        running: true,
     };
     let name: Name = name.parse().unwrap();
     GrainDefinition { name, labels: Labels::new(), annotations: Labels::new(), spec }

@@ -236,7 +236,7 @@ fn migration_of_stopped_grain_ends_when_new_owner_has_head() {
         quiesced,
     });
     world.apply_ok(Command::AssignGrain { grain, epoch, to, base, cause });
-    world.cluster.grains.get_mut(&WEB).unwrap().spec.running = false;
+    world.cluster.grains.get_mut(&WEB).unwrap().spec.set_running(false);
     let end = Command::EndMigration { grain: WEB, epoch: Epoch(2), operation };
     for (owner, epoch) in [(false, Epoch(1)), (true, Epoch(1)), (true, Epoch(2))] {
         world.report(2, [(WEB, data("1.9#", owner, epoch))].into());

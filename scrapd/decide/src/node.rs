@@ -82,7 +82,7 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
             continue;
         }
         match &grain.spec.workload {
-            Workload::Process { .. } | Workload::System { .. } | Workload::Application(_) => {
+            Workload::Process { .. } | Workload::System { .. } | Workload::Application { .. } => {
                 run::decide(context, &mut actions)
             }
             Workload::Volume { .. } => {}

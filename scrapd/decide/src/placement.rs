@@ -222,7 +222,7 @@ impl Loads<'_> {
         let files = unlimited.map_or(Bytes(0), |it| reported_size(&self.candidates, it));
         let size = wanted.reserved().disk.max(files);
         let has_choice = self.anchors.has_houses
-            && wanted.spec.network.is_some()
+            && wanted.spec.program().network.is_some()
             && wanted.spec.placement.prefer.is_none();
         let home = has_choice.then(|| self.anchors.home(cluster, wanted.grain)).flatten();
         let view =
@@ -289,7 +289,7 @@ fn lacks_kind(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>) -> Opti
             let is_sync = || view.cluster.policy_of_spec(spec).replicate.is_sync();
             let why = match &spec.workload {
                 Workload::System { .. } => report.runtime.as_ref(),
-                Workload::Application(_) => report.runtime.as_ref().or(report.apps.as_ref()),
+                Workload::Application { .. } => report.runtime.as_ref().or(report.apps.as_ref()),
                 Workload::Process { .. } | Workload::Volume { .. } => None,
             };
             let why = why.or(report.sync.as_ref().filter(|_| is_sync()))?;
@@ -409,7 +409,7 @@ fn score(view: PlacementContext<'_>, candidate: &NodeCandidate<'_>, explains: bo
     if let Some(pool) = candidate.preferred_pool(wanted.spec) {
         add(POOL_POINTS, &|| format!("has pool {pool}"));
     }
-    let optional = wanted.spec.devices.iter().filter(|it| it.optional);
+    let optional = wanted.spec.program().devices.iter().filter(|it| it.optional);
     let devices = NodeDevices { cluster: view.cluster, node: node.id, offer: &node.offer };
     for device in optional.filter(|it| devices.find(wanted.grain, it).is_ok()) {
         add(PREFER_POINTS, &|| format!("has device {}", device.source));

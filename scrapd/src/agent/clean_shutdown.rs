@@ -155,7 +155,8 @@ pub async fn stop_everything(local: &LocalNode) -> bool {
     let unclear = listing.unclear.iter().map(|error| error.grain);
     let mut by_order: BTreeMap<i32, Vec<_>> = BTreeMap::new();
     for grain in listed.chain(unclear) {
-        let stop = local.consensus.read(|it| Some(it.grains.get(&grain)?.spec.stop.clone()));
+        let stop =
+            local.consensus.read(|it| Some(it.grains.get(&grain)?.spec.program().stop.clone()));
         let (order, grace) = stop.map_or((0, Span::from_secs(5)), |it| (it.order, it.timeout));
         let runs = listing
             .instances

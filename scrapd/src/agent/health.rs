@@ -89,7 +89,7 @@ impl CheckTarget {
                 // No service can pass a check while it waits for its data.
                 health: match grain.spec.incoming() {
                     Some(_) => Some(scrap_schema::spec::app::default_health()),
-                    None => grain.spec.health.clone(),
+                    None => grain.program().health.clone(),
                 },
                 generation: grain.generation,
                 addresses,

@@ -73,7 +73,7 @@ fn grain_report(me: NodeId, cluster: &Cluster, state: &AgentState, id: GrainId) 
         start_fails: owned_grain.is_some() && start_fails(&state.facts, id),
         egress_drops: state.egress_drops.get(&id).cloned(),
         routes: owned_grain
-            .and_then(|grain| grain.spec.proxy.as_ref())
+            .and_then(|grain| grain.program().proxy.as_ref())
             .map_or_else(BTreeMap::new, |_| state.routes.clone()),
         tunnel: state.tunnels.get(&id).cloned().flatten(),
         sync: state.gates.report(id).or_else(|| sync_copy_report(me, cluster, id)),

@@ -102,7 +102,8 @@ pub(super) async fn take_snapshot(
 
 /// Runs the `preSnapshot` program of a running grain. Returns a warning if it fails.
 async fn prepare(local: &Arc<LocalNode>, grain: GrainId) -> Option<String> {
-    let backup = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.backup.clone());
+    let backup =
+        local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.program().backup.clone());
     let is_running = local.agent.with(|state| state.is_alive(grain));
     let why =
         run_program(local, grain, &backup.filter(|_| is_running)?.pre_snapshot).await.err()?;
@@ -197,7 +198,7 @@ pub(super) async fn save(
     let write = async {
         let backup = Backup { disk: open.disk.clone(), ..Backup::new(id, time, String::new()) };
         let backup = match &spec.workload {
-            Workload::Application(_) => {
+            Workload::Application { .. } => {
                 add_images(local, &open, (grain, spec), &label, backup).await?
             }
             Workload::Process { .. } | Workload::System { .. } | Workload::Volume { .. } => backup,

@@ -26,7 +26,7 @@ pub(crate) async fn write(local: &LocalNode, id: GrainId) {
     let found = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&id)?;
         let is_app = match &grain.spec.workload {
-            Workload::Application(_) => true,
+            Workload::Application { .. } => true,
             Workload::System { .. } => false,
             Workload::Process { .. } | Workload::Volume { .. } => return None,
         };
@@ -86,7 +86,7 @@ async fn write_if_running(local: &LocalNode, id: GrainId) -> bool {
 /// Returns the grains of this node whose names differ from the written ones.
 fn outdated(local: &LocalNode) -> Vec<GrainId> {
     let is_here = |grain: &&Grain| {
-        grain.owner == Some(local.me) && grain.should_run() && grain.spec.network.is_some()
+        grain.owner == Some(local.me) && grain.should_run() && grain.program().network.is_some()
     };
     let names = |cluster: &Cluster| -> BTreeMap<_, _> {
         let grains = cluster.grains.values().filter(is_here).filter(|it| it.stage == Stage::Stable);

@@ -44,7 +44,8 @@ const REFRESH: Duration = Duration::from_secs(30);
 
 /// Completes the plan of the proxy, and writes its routes. Does nothing for other grains.
 pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io::Result<()> {
-    let spec = local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.proxy.clone());
+    let spec =
+        local.consensus.read(|cluster| cluster.grains.get(&grain)?.spec.program().proxy.clone());
     let Some((spec, service)) = spec.zip(plan.app.services.get_mut(PROXY_SERVICE)) else {
         return Ok(());
     };

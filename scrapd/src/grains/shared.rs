@@ -47,7 +47,7 @@ pub(crate) struct Attached {
 /// Collects the volumes, directories and devices for the start of a grain.
 pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Attached, BoxError> {
     let mut attached = Attached::default();
-    for mount in &grain.spec.volumes {
+    for mount in &grain.program().volumes {
         let source = source_of(local, grain, mount).await?;
         let own = match &grain.spec.workload {
             Workload::Process { .. } => {
@@ -56,7 +56,7 @@ pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Atta
                 None
             }
             Workload::System { .. } => mount.path.clone(),
-            Workload::Application(_) | Workload::Volume { .. } => None,
+            Workload::Application { .. } | Workload::Volume { .. } => None,
         };
         let target =
             own.unwrap_or_else(|| format!("{}/{}", scrap_host::app::SHARED, mount.source()));
@@ -68,7 +68,7 @@ pub(crate) async fn attach(local: &Arc<LocalNode>, grain: &Grain) -> Result<Atta
             ..Mount::read_only(source, &target)
         });
     }
-    if !grain.spec.devices.is_empty() {
+    if !grain.program().devices.is_empty() {
         let missing;
         (attached.devices, missing) =
             devices(local, grain, &local.host.offer.scan(BTreeSet::new()));
@@ -138,7 +138,7 @@ pub(crate) fn prepare_new_volume(folder: &Path) -> std::io::Result<()> {
 fn devices(local: &LocalNode, grain: &Grain, offer: &NodeOffer) -> (Vec<Device>, Option<String>) {
     local.consensus.read(|cluster| {
         let (mut files, mut missing) = (Vec::new(), None);
-        for wanted in &grain.spec.devices {
+        for wanted in &grain.program().devices {
             let found = NodeDevices { cluster, node: local.me, offer }.find(Some(grain), wanted);
             let own = device_files(wanted, found.as_ref().ok().copied());
             files.extend(
@@ -231,7 +231,8 @@ async fn update_grains(
     errors: &mut BTreeMap<GrainId, String>,
 ) {
     let grains: Vec<Grain> = local.consensus.read(|cluster| {
-        let is_here = |it: &&Grain| it.owner == Some(local.me) && !it.spec.devices.is_empty();
+        let is_here =
+            |it: &&Grain| it.owner == Some(local.me) && !it.spec.program().devices.is_empty();
         cluster.grains.values().filter(is_here).cloned().collect()
     });
     for grain in grains {

@@ -62,7 +62,7 @@ fn wanted(local: &LocalNode, grain: GrainId) -> Option<Wanted> {
     let mut wanted = local.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain).filter(|it| it.owner == Some(local.me))?;
         let tunnel = active_tunnel(cluster, grain)?;
-        let of_proxy = grain.spec.proxy.iter().flat_map(|it| it.local.iter().copied());
+        let of_proxy = grain.program().proxy.iter().flat_map(|it| it.local.iter().copied());
         Some(Wanted {
             endpoint: tunnel.endpoint.clone(),
             rules: TunnelRules { ports: open_ports(grain).to_vec(), ..rules_of(grain, tunnel) },

@@ -26,7 +26,7 @@ fn encrypted_secrets(cluster: &Cluster, grain: GrainId) -> Result<Vec<(Name, Str
         Some(secret) => Ok((name, secret.sealed.clone())),
         None => Err(format!("there is no secret `{name}`")),
     };
-    grain.spec.secrets.iter().chain(next).cloned().map(sealed).collect()
+    grain.program().secrets.iter().chain(next).cloned().map(sealed).collect()
 }
 
 /// Decrypts the secrets of a grain. Returns `None` if this node does not have the CA key.

@@ -19,7 +19,7 @@ pub fn derive(
 ) -> Result<Option<TunnelKeys>, TrustError> {
     let found = certificates.consensus.read(|cluster| {
         let grain = cluster.grains.get(&grain)?;
-        Some((grain.spec.tunnel.as_ref()?.endpoint.clone(), series_id(grain)))
+        Some((grain.program().tunnel.as_ref()?.endpoint.clone(), series_id(grain)))
     });
     let root = certificates.files.recovery_key(certificates.duties().1.as_deref())?;
     Ok(found.zip(root).map(|((endpoint, series), root)| TunnelKeys {

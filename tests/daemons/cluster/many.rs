@@ -25,8 +25,11 @@ async fn two_hundred_grains_are_the_same_on_every_node() -> anyhow::Result<()> {
         let grains: Vec<GrainView> = cluster.api.get("/v1/grains").await?;
         let ready = grains.iter().filter(|grain| {
             let state = grain.status.state;
-            let expected =
-                if grain.spec.running { GrainState::Running } else { GrainState::Stopped };
+            let expected = if grain.spec.program().running {
+                GrainState::Running
+            } else {
+                GrainState::Stopped
+            };
             state == expected && grain.status.node.is_some()
         });
         Ok((ready.count() == GRAINS).then_some(()))

@@ -221,9 +221,10 @@ fn with_changed_defaults(
 ) -> Vec<(Metadata, ManifestKind)> {
     for (_, kind) in &mut manifests {
         if let ManifestKind::Grain(spec) = kind
-            && spec.stop == Stop::default()
+            && spec.program().stop == Stop::default()
         {
-            spec.stop = Stop::default_for(spec);
+            let stop = Stop::default_for(spec);
+            spec.program_mut().into_iter().for_each(|it| it.stop = stop.clone());
         }
     }
     manifests

@@ -28,7 +28,9 @@ impl Sim {
             }
             ["stop-order", grain, order] => {
                 let order = order.parse()?;
-                self.change_spec(grain, |spec| spec.stop.order = order)?;
+                self.change_spec(grain, |spec| {
+                    spec.program_mut().into_iter().for_each(|it| it.stop.order = order);
+                })?;
             }
             _ => return Ok(false),
         }

@@ -204,7 +204,7 @@ fn change_grain_state(
             return Some("its epoch was rejected");
         }
         _ => {
-            grain.spec.running = !grain.spec.running;
+            grain.spec.set_running(!grain.spec.program().running);
             return Some("its desired state is inverted");
         }
     };

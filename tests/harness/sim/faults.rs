@@ -44,8 +44,12 @@ impl Sim {
                 machine.cluster.grains.get(grain).is_some_and(|it| it.app.present.on_trial);
             if failing_health.is_some() && now.is_multiple_of(CHECK_EVERY_MS) {
                 let counts = machine.cluster.grains.get(grain).is_none_or(|grain| {
-                    let grace =
-                        grain.spec.health.as_ref().map_or(Span::ZERO, |health| health.grace);
+                    let grace = grain
+                        .spec
+                        .program()
+                        .health
+                        .as_ref()
+                        .map_or(Span::ZERO, |health| health.grace);
                     grain.maintenance.is_none() && run.should_answer(grace, boot)
                 });
                 run.failing = if counts { run.failing + 1 } else { 0 };

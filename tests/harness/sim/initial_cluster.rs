@@ -12,8 +12,8 @@ use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, Te
 use scrap_schema::node::{NodeFacts, NodeRole, PoolState, RuntimeKind};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{
-    Adoption, Check, Egress, GrainNetwork, GrainSpec, Health, Labels, NetworkSpec, NodeSpec,
-    Placement, Policy, Resources, Stop, TcpCheck, Template, VolumeSpec, Workload,
+    Adoption, Check, GrainNetwork, GrainSpec, Health, Labels, NetworkSpec, NodeSpec, Placement,
+    Policy, Program, Resources, TcpCheck, Template, VolumeSpec, Workload,
 };
 use scrap_schema::time::BootTime;
 use scrap_schema::timing::Timing;
@@ -149,14 +149,15 @@ impl Default for GrainSetting {
 }
 
 impl GrainSetting {
-    fn workload(&self) -> Workload {
+    fn workload(&self, program: Program) -> Workload {
         let command = vec!["serve".to_owned()];
         match self.template.clone() {
-            Template::Process => Workload::Process { command },
-            Template::Named(template) => Workload::System { template, command },
-            Template::Oci => {
-                Workload::Application(SimVersion { number: 1, is_broken: false }.app())
-            }
+            Template::Process => Workload::Process { command, program },
+            Template::Named(template) => Workload::System { template, command, program },
+            Template::Oci => Workload::Application {
+                app: SimVersion { number: 1, is_broken: false }.app(),
+                program,
+            },
             Template::Volume => Workload::Volume { pool: None, adopt: None },
         }
     }
@@ -166,20 +167,11 @@ impl GrainSetting {
     pub fn text(&self, name: &Name) -> GrainDefinition {
         let resources =
             Resources { memory: self.memory.unwrap_or(Bytes(64 << 20)), ..Resources::default() };
-        let spec = GrainSpec {
+        let program = Program {
             volumes: self.mounts.iter().map(|name| volumes::mount(name, &self.template)).collect(),
             devices: Vec::from_iter(self.stick.then(volumes::stick)),
-            backup: None,
-            workload: self.workload(),
-            env: BTreeMap::new(),
-            secrets: Vec::new(),
-            resources,
             network: self.network.clone(),
             second_network: self.second_network.clone(),
-            ingress: Vec::new(),
-            proxy: None,
-            tunnel: None,
-            egress: Egress::default_rules(),
             // The simulated machines run this check and report its result at once.
             health: Some(Health {
                 every: Span::from_secs(1),
@@ -189,14 +181,18 @@ impl GrainSetting {
                     ..Check::default()
                 })
             }),
+            running: !self.stopped,
+            ..Program::default()
+        };
+        let spec = GrainSpec {
+            workload: self.workload(program),
+            resources,
             policy: self.policy.clone(),
             placement: Placement {
                 prefer: self.home.clone(),
                 apart_from: self.apart_from.clone(),
                 ..Placement::default()
             },
-            stop: Stop::default(),
-            running: !self.stopped,
         };
         GrainDefinition {
             name: name.clone(),

@@ -260,7 +260,7 @@ impl Sim {
     fn judge_freshest(&mut self, before: &Cluster, id: GrainId, to: NodeId, base: &Snapshot) {
         let Some(old) = before.grains.get(&id) else { return };
         // The newest copy can be on a node without the other members of a group, or without the device.
-        let has_choice = !old.shares() && old.spec.devices.is_empty();
+        let has_choice = !old.shares() && old.spec.program().devices.is_empty();
         if has_operator_request(before, old) || self.is_delayed_entry || !has_choice {
             return;
         }

@@ -116,7 +116,8 @@ impl Sim {
         let current = start_deadline(machine.id, &machine.cluster, &host, now, (grain, epoch));
         let deadline = deadline.map(|planned| current.unwrap_or(planned));
         self.check_deadline(at, deadline)?;
-        let shares = machine.cluster.grains.get(&grain).filter(|it| !it.spec.volumes.is_empty());
+        let shares =
+            machine.cluster.grains.get(&grain).filter(|it| !it.spec.program().volumes.is_empty());
         if shares.is_some_and(|it| !may_mount_volumes(machine.id, &machine.cluster, &host, now, it))
         {
             return Err("a volume is not available".to_owned());

@@ -74,7 +74,9 @@ impl Script {
 
 /// Returns the spec for a clone or a fork.
 fn started(spec: &GrainSpec) -> GrainSpec {
-    GrainSpec { running: !spec.is_volume(), devices: Vec::new(), ..spec.clone() }
+    let mut spec = spec.clone();
+    spec.program_mut().into_iter().for_each(|it| (it.running, it.devices) = (true, Vec::new()));
+    spec
 }
 
 impl Sim {
@@ -269,7 +271,8 @@ impl Sim {
             ["env", grain, variable] => {
                 let (key, value) = variable.split_once('=').context("expected KEY=VALUE")?;
                 self.change_spec(grain, |spec| {
-                    spec.env.insert(key.to_owned(), value.to_owned());
+                    let Some(program) = spec.program_mut() else { return };
+                    program.env.insert(key.to_owned(), value.to_owned());
                 })?;
             }
             ["maintenance", grain, end] => {

@@ -79,7 +79,10 @@ impl Sim {
         self.versions.updates += 1;
         let version =
             SimVersion { number: self.versions.updates + 1, is_broken: *kind == "broken" };
-        self.change_spec(grain, |spec| spec.workload = Workload::Application(version.app()))?;
+        self.change_spec(grain, |spec| {
+            let program = spec.program().clone();
+            spec.workload = Workload::Application { app: version.app(), program };
+        })?;
         Ok(true)
     }
 

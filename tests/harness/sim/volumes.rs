@@ -86,9 +86,10 @@ impl Sim {
             [verb @ ("mount" | "unmount"), grain, volume] => {
                 let volume: Name = volume.parse()?;
                 self.change_spec(grain, |spec| {
-                    spec.volumes.retain(|it| it.source() != volume.as_str());
-                    let is_added = *verb == "mount" && !spec.is_volume();
-                    spec.volumes.extend(is_added.then(|| mount(&volume, &spec.template())));
+                    let added = (*verb == "mount").then(|| mount(&volume, &spec.template()));
+                    let Some(program) = spec.program_mut() else { return };
+                    program.volumes.retain(|it| it.source() != volume.as_str());
+                    program.volumes.extend(added);
                 })?;
             }
             ["plug", node] => self.plug(Some(&node.parse()?)),

@@ -140,7 +140,7 @@ fn host_network_opens_all_ports_except_local_ones() {
         ("x-scrap: {ingress: []}", ""),
     ] {
         let manifest = apply(&mut project(&format!("network_mode: host\n|{rest}")), None);
-        let rules = spec(&manifest).ingress.iter();
+        let rules = spec(&manifest).program().ingress.iter();
         let rules = rules
             .map(|it| format!("{} {}", json!(it.protocol).as_str().unwrap(), it.ports.unwrap()));
         assert_eq!(rules.collect::<Vec<_>>().join(","), expected, "{rest}");

@@ -8,7 +8,7 @@ use super::{App, AppNetwork, Incoming, RestartPolicy, Service};
 use crate::api::ImageView;
 use crate::id::Name;
 use crate::image::ImageReference;
-use crate::spec::{Cidr, GrainSpec, Health, Ingress, Protocol, Workload};
+use crate::spec::{Cidr, GrainSpec, Health, Ingress, Program, Protocol, Workload};
 
 /// A version of an application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ impl Version {
     #[must_use]
     pub fn of(spec: &GrainSpec) -> Option<Self> {
         let App { services, secret, subnet, networks, incoming, .. } = spec.app().cloned()?;
-        let (ingress, health) = (spec.ingress.clone(), spec.health.clone());
+        let Program { ingress, health, .. } = spec.program().clone();
         Some(Self { services, secret, subnet, networks, incoming, ingress, health })
     }
 
@@ -52,20 +52,20 @@ impl Version {
     /// Returns the spec with this version, and with all its other settings.
     #[must_use]
     pub fn applied_to(&self, mut spec: GrainSpec) -> GrainSpec {
-        let Workload::Application(app) = &mut spec.workload else { return spec };
+        let Workload::Application { app, program } = &mut spec.workload else { return spec };
         if published(&app.services) != published(&self.services) {
-            spec.health.clone_from(&self.health);
-            if spec.network.is_some() {
-                spec.ingress.clone_from(&self.ingress);
+            program.health.clone_from(&self.health);
+            if program.network.is_some() {
+                program.ingress.clone_from(&self.ingress);
             }
         }
         let (before, named) = (named_secrets(&app.services), named_secrets(&self.services));
         if app.secret != self.secret || before != named {
             let replaced = [&app.secret, &self.secret].map(Option::as_ref);
-            spec.secrets.retain(|name| {
+            program.secrets.retain(|name| {
                 !replaced.contains(&Some(name)) && !before.contains(name) && !named.contains(name)
             });
-            spec.secrets.extend(named.into_iter().chain(self.secret.clone()));
+            program.secrets.extend(named.into_iter().chain(self.secret.clone()));
         }
         app.services.clone_from(&self.services);
         app.networks.clone_from(&self.networks);

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use crate::manifest::parse;
 use crate::spec::app::App;
-use crate::spec::{Adoption, GrainSpec, Workload};
+use crate::spec::{Adoption, GrainDocument, GrainSpec, Program, Workload};
 
 /// The keys that are always written, between those of the program and those of a volume.
 const DEFAULTS: &str = concat!(
     r#""resources":{"cpu":0.1,"memory":"64MiB","disk":"1GiB"},"#,
-    r#""protect":"standard","stop":{"timeout":"10s"},"running":true"#
+    r#""protect":"standard","stop":{"timeout":"10s"},"running":false"#
 );
 
 fn app() -> Value {
@@ -27,12 +27,18 @@ fn each_workload_is_written_as_it_was_read() {
     let app: App = serde_json::from_value(app()).unwrap();
     let of_app = format!(r#""OCI","app":{}"#, serde_json::to_string(&app).unwrap());
     let adopt = Some(Adoption { node: name("ada"), dataset: "tank/a".to_owned() });
-    let system = |command| Workload::System { template: name("debian"), command };
+    let program = || Program { running: false, ..Program::default() };
+    let system =
+        |command| Workload::System { template: name("debian"), command, program: program() };
     for (first, last, workload) in [
-        (r#""process","command":["run"]"#, "", Workload::Process { command: command() }),
+        (
+            r#""process","command":["run"]"#,
+            "",
+            Workload::Process { command: command(), program: program() },
+        ),
         (r#""debian""#, "", system(Vec::new())),
         (r#""debian","command":["run"]"#, "", system(command())),
-        (&of_app, "", Workload::Application(app)),
+        (&of_app, "", Workload::Application { app, program: program() }),
         (r#""VOLUME""#, "", Workload::Volume { pool: None, adopt: None }),
         (
             r#""VOLUME""#,
@@ -45,6 +51,18 @@ fn each_workload_is_written_as_it_was_read() {
         assert_eq!(spec.workload, workload);
         assert_eq!(serde_json::to_string(&spec).unwrap(), text);
     }
+}
+
+#[test]
+fn program_keeps_each_of_its_keys() {
+    let network = |name| json!({"name": name});
+    let document: GrainDocument = serde_json::from_value(json!({
+        "template": "debian", "env": {"A": "b"}, "secrets": ["key"], "volumes": [{"name": "photos"}],
+        "network": network("lan"), "secondNetwork": network("iot"), "egress": [],
+        "health": {"tcp": {"port": 80}}, "stop": {"order": 1}, "protect": "lossless",
+    }))
+    .unwrap();
+    assert_eq!(GrainDocument::from(GrainSpec::from(document.clone())), document);
 }
 
 fn contradictions() -> [Value; 11] {

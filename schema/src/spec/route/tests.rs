@@ -50,12 +50,15 @@ fn port_with_a_name_is_closed_unless_the_rule_has_from() {
     let mut spec = spec(json!({"ingress": [
         {"port": 22}, {"port": 80, "host": "a.org"}, {"port": 81, "host": "b.org", "from": "any", "public": true},
     ]}));
-    let from: Vec<_> = spec.ingress.iter().map(|rule| rule.from).collect();
+    let from: Vec<_> = spec.program().ingress.iter().map(|rule| rule.from).collect();
     assert_eq!(from, [Some(Peers::Any), None, Some(Peers::Any)]);
-    assert_eq!(json!(spec.ingress[0]), json!({"port": 22, "protocol": "tcp", "from": "any"}));
+    assert_eq!(
+        json!(spec.program().ingress[0]),
+        json!({"port": 22, "protocol": "tcp", "from": "any"})
+    );
     assert_eq!(serde_json::from_value::<GrainSpec>(json!(spec)).unwrap(), spec);
     spec.remove_hosts(|_| true);
-    assert_eq!(spec.ingress, [22, 81].map(Ingress::tcp_port));
+    assert_eq!(spec.program().ingress, [22, 81].map(Ingress::tcp_port));
     serde_json::from_value::<Ingress>(json!({"port": 22, "from": null})).unwrap_err();
 }
 

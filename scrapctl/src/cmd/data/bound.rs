@@ -78,7 +78,7 @@ pub(in crate::cmd) async fn prepare(
             return Ok(None);
         }
     }
-    let running = spec.running;
+    let running = spec.program().running;
     data.hold(ctx, spec, None);
     Ok(Some(FirstData { grain: name.clone(), data, running }))
 }

@@ -36,7 +36,7 @@ impl Data {
             docker_host,
         };
         app.incoming.get_or_insert_with(new).paths.extend(self.0.iter().map(super::Tree::place));
-        spec.running = true;
+        spec.set_running(true);
     }
 
     /// Waits until the grain can receive the data. Returns it, and the time at which the first attempt began.
@@ -117,7 +117,7 @@ pub(in crate::cmd) async fn release(
     running: bool,
 ) -> Result<Vec<OperationView>> {
     let mut grain = grain.clone();
-    grain.spec.running = running;
+    grain.spec.set_running(running);
     grain.spec.app_mut().into_iter().for_each(|app| app.incoming = None);
     update::submit(ctx, &grain).await
 }

@@ -68,7 +68,9 @@ fn is_followed(grain: &MetadataView) -> bool {
 
 /// Returns whether a run has ended while it copied the first data of a grain.
 fn is_interrupted(grain: &GrainView) -> bool {
-    grain.spec.incoming().is_some() && grain.spec.running && grain.status.updates.is_none()
+    grain.spec.incoming().is_some()
+        && grain.spec.program().running
+        && grain.status.updates.is_none()
 }
 
 fn is_temporary(failure: &CommandFailure) -> bool {
@@ -176,7 +178,7 @@ impl Run<'_> {
             labels: [("source".to_owned(), "git".to_owned())].into(),
             annotations: [(MARK.to_owned(), mark)].into(),
             replace: true,
-            stopped: present.as_ref().is_some_and(|it| !it.spec.running),
+            stopped: present.as_ref().is_some_and(|it| !it.spec.program().running),
             // An operator or another run can change the grain while images are pulled.
             check_index: Some(present.map_or(0, |it| it.metadata.modify_index)),
             ..Options::default()

@@ -123,7 +123,7 @@ async fn has_started(ctx: &Ctx, name: &Name, cancel: bool) -> Result<bool> {
             let call = ApiCall::delete(&["operations", &update.id.to_string()], None);
             let _has_ended = ctx.client.send(&call).await;
         }
-        match (spec.incoming().is_some(), spec.running) {
+        match (spec.incoming().is_some(), spec.program().running) {
             (true, false) if update.is_none() => return Ok(false),
             _ if !present.is_empty() => {
                 drop(operation::watch(ctx, present, Some(operation::START_LIMIT)).await?)

@@ -49,12 +49,12 @@ impl Allocation {
         if spec.is_isolated() {
             allocation.ids = Some(ids(cluster, id, held, spec.ids())?);
         }
-        if let Some(requested) = &spec.network {
+        if let Some(requested) = &spec.program().network {
             allocation.first = addresses(cluster, id, requested, allocation.first)?;
             let lasting = || lasting_mac(cluster, requested, allocation.first);
             allocation.mac = allocation.mac.or_else(lasting).or_else(|| Some(mac(cluster, id)));
         }
-        if let Some(requested) = &spec.second_network {
+        if let Some(requested) = &spec.program().second_network {
             allocation.second = addresses(cluster, id, requested, allocation.second)?;
         }
         if let Some(grain) = held {

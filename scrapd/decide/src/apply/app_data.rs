@@ -163,7 +163,7 @@ pub(super) fn record_answer(change: &mut StateChange<'_>, id: GrainId) -> Result
 pub(super) fn secrets_of(grain: &Grain) -> impl Iterator<Item = &Name> {
     let pending = grain.app.pending.iter().map(|it| &it.version);
     let versions = grain.app.earlier.iter().map(|it| &it.version).chain(pending);
-    versions.filter_map(|version| version.secret.as_ref()).chain(&grain.spec.secrets)
+    versions.filter_map(|version| version.secret.as_ref()).chain(&grain.program().secrets)
 }
 
 /// Removes those of the secrets that `scrapctl` has made for an application, and that nothing names any more.
@@ -198,7 +198,8 @@ pub(super) fn remove_unused_sources(change: &mut StateChange<'_>, secrets: &[Nam
 }
 
 fn is_named(cluster: &Cluster, name: &Name) -> bool {
-    let backed_up = cluster.series.values().flat_map(|it| &it.record.definition.spec.secrets);
+    let backed_up =
+        cluster.series.values().flat_map(|it| &it.record.definition.spec.program().secrets);
     let of_targets = cluster.targets.values().flat_map(|target| target.spec.secrets());
     cluster
         .grains

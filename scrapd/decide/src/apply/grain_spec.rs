@@ -79,7 +79,7 @@ fn update_one(
         return Ok(Outcome::Unchanged);
     }
     known_policy(change, spec)?;
-    secrets::require_secrets(change, &wanted.secrets)?;
+    secrets::require_secrets(change, &wanted.program().secrets)?;
     hosts::require_free(change.cluster, id, wanted)?;
     if version.is_some() {
         shared::require_beside(change.cluster, grain, wanted)?;

@@ -46,7 +46,7 @@ pub(super) fn insert(
 ) -> Result<(), Refusal> {
     require_unused_name(change.cluster, id, definition)?;
     known_policy(change, &definition.spec)?;
-    secrets::require_secrets(change, &definition.spec.secrets)?;
+    secrets::require_secrets(change, &definition.spec.program().secrets)?;
     hosts::require_free(change.cluster, id, &definition.spec)?;
     shared::require_adoptable(change.cluster, &definition.spec)?;
     let allocation = Allocation::of(change.cluster, id, None, &definition.spec)?;

@@ -33,7 +33,7 @@ pub(super) fn require_free(
             return Err(Refusal::in_use(HOST, host, other.display_name()));
         }
     }
-    if let Some(tunnel) = &spec.tunnel
+    if let Some(tunnel) = &spec.program().tunnel
         && let Some((port, other)) = taken_port(cluster, id, tunnel)
     {
         return Err(Refusal::Impossible {
@@ -46,7 +46,13 @@ pub(super) fn require_free(
                 .to_owned(),
         });
     }
-    match spec.proxy.as_ref().and_then(|_| proxy(cluster)).filter(|(other, _)| other.id != id) {
+    match spec
+        .program()
+        .proxy
+        .as_ref()
+        .and_then(|_| proxy(cluster))
+        .filter(|(other, _)| other.id != id)
+    {
         Some((other, _)) => Err(Refusal::Impossible {
             why: format!("a cluster has one proxy, and grain {} is this one", other.name),
             hint: format!("change that one, or remove it first: scrapctl rm {}", other.name),
@@ -57,9 +63,10 @@ pub(super) fn require_free(
 
 /// Returns an earlier spec without what other grains have taken since.
 pub(super) fn without_taken(cluster: &Cluster, id: GrainId, mut spec: GrainSpec) -> GrainSpec {
-    let loses_role =
-        spec.proxy.take_if(|_| proxy(cluster).is_some_and(|(other, _)| other.id != id)).is_some();
+    let Some(program) = spec.program_mut() else { return spec };
+    program.tunnel.take_if(|tunnel| taken_port(cluster, id, tunnel).is_some());
+    let is_taken = proxy(cluster).is_some_and(|(other, _)| other.id != id);
+    let loses_role = program.proxy.take_if(|_| is_taken).is_some();
     spec.remove_hosts(|host| loses_role || other_holder(cluster, id, host).is_some());
-    spec.tunnel.take_if(|tunnel| taken_port(cluster, id, tunnel).is_some());
     spec
 }

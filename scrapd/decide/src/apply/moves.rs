@@ -259,7 +259,7 @@ pub(super) fn end(
     }
     let (is_there, from) = (change.cluster.is_online(from), change.cluster.node_name(from));
     let shares = !others.is_empty()
-        || change.grain(id).is_ok_and(|it| it.shares() || !it.spec.devices.is_empty());
+        || change.grain(id).is_ok_and(|it| it.shares() || !it.spec.program().devices.is_empty());
     let stays = if is_there && shares {
         "it stays there".to_owned()
     } else {

@@ -100,8 +100,8 @@ fn begin_on_grain(
     grain.operation = Some(id);
     if let Work::Start { .. } | Work::Stop { .. } = work {
         let running = matches!(work, Work::Start { .. });
-        if grain.spec.running != running {
-            grain.spec.running = running;
+        if grain.program().running != running {
+            grain.spec.set_running(running);
             grain.generation = grain.generation.saturating_add(1);
             grain.modified = index;
         }

@@ -95,7 +95,10 @@ pub fn require_platform(cluster: &Cluster, command: &Command) -> Result<(), Refu
         _ => return Ok(()),
     };
     // `apply` rejects the other roles.
-    let node = cluster.nodes.get(node).filter(|node| node.role == NodeRole::Data && spec.running);
+    let node = cluster
+        .nodes
+        .get(node)
+        .filter(|node| node.role == NodeRole::Data && spec.program().running);
     let Some((node, unfit)) =
         node.and_then(|node| Some((node, mismatch(cluster, grain, spec, node)?)))
     else {
@@ -265,7 +268,7 @@ pub fn may_read_log(cluster: &Cluster, node: NodeId, grain: GrainId) -> bool {
 #[must_use]
 pub fn needs_secrets(cluster: &Cluster, node: NodeId) -> BTreeSet<GrainId> {
     let here = cluster.grains.values().filter(|grain| grain.owner == Some(node));
-    here.filter(|grain| grain.spec.running).map(|grain| grain.id).collect()
+    here.filter(|grain| grain.program().running).map(|grain| grain.id).collect()
 }
 
 fn owns_grain(cluster: &Cluster, node: NodeId, grain: &GrainId) -> bool {
@@ -293,7 +296,7 @@ mod tests {
         assert_eq!([1, 2, 9].map(|node| may(&world, node)), [true, false, false]);
         let needs = |world: &TestCluster, node| needs_secrets(&world.cluster, NodeId(node)).len();
         assert_eq!([1, 2].map(|node| needs(&world, node)), [1, 0]);
-        world.cluster.grains.get_mut(&WEB).unwrap().spec.running = false;
+        world.cluster.grains.get_mut(&WEB).unwrap().spec.set_running(false);
         assert_eq!(needs(&world, 1), 0);
     }
 
@@ -343,7 +346,9 @@ mod tests {
             Command::CreateGrain { grain: GrainId(7), operation: OperationId(7), definition }
         };
         let with_health = |health: serde_json::Value| {
-            create(&|spec| spec.health = serde_json::from_value(health.clone()).unwrap())
+            create(&|spec| {
+                spec.program_mut().unwrap().health = serde_json::from_value(health.clone()).unwrap()
+            })
         };
         let second = json!({"name": "devices"});
         let [from, to]: [Name; 2] = ["web", "blog"].map(|name| name.parse().unwrap());
@@ -357,13 +362,14 @@ mod tests {
             (
                 true,
                 create(&|spec| {
-                    spec.second_network = serde_json::from_value(second.clone()).unwrap();
+                    spec.program_mut().unwrap().second_network =
+                        serde_json::from_value(second.clone()).unwrap();
                 }),
             ),
             (true, create(&|spec| spec.resources.ids = Some(1_000_000))),
             (true, Command::SetMaintenance { grain: WEB, until: Some(Timestamp(7)), by: None }),
             (true, Command::RemoveSnapshot { grain: WEB, snapshot: Guid(7) }),
-            (true, create(&|spec| spec.stop.order = 1)),
+            (true, create(&|spec| spec.program_mut().unwrap().stop.order = 1)),
             (true, Command::SuspendGrain { grain: WEB }),
             (true, rename_grain),
             (true, rename_node),

@@ -72,7 +72,6 @@ pub(super) fn require_secrets<'a>(
 #[cfg(test)]
 mod tests {
     use scrap_schema::command::Command;
-    use scrap_schema::spec::GrainSpec;
 
     use super::*;
     use crate::fixture::{TestCluster, WEB};
@@ -82,7 +81,8 @@ mod tests {
         let mut world = TestCluster::web(&[]);
         let name: Name = "db".parse().unwrap();
         let grain = world.grain_state(WEB).clone();
-        let spec = GrainSpec { secrets: vec![name.clone()], ..grain.spec };
+        let mut spec = grain.spec;
+        spec.program_mut().unwrap().secrets.push(name.clone());
         let (labels, annotations, if_index) = (grain.labels, grain.annotations, None);
         let want = Command::UpdateGrain { grain: WEB, if_index, labels, annotations, spec };
         assert!(world.apply_refused(want.clone()).to_string().contains("no secret `db`"));
@@ -96,7 +96,8 @@ mod tests {
         let remove = Command::DeleteSecret { name: name.clone() };
         assert!(world.apply_refused(remove.clone()).to_string().contains("still used by grain"));
         let grain = world.grain_state(WEB).clone();
-        let spec = GrainSpec { secrets: Vec::new(), ..grain.spec };
+        let mut spec = grain.spec;
+        spec.program_mut().unwrap().secrets.clear();
         let (labels, annotations) = (grain.labels, grain.annotations);
         world.apply_ok(Command::UpdateGrain { grain: WEB, if_index, labels, annotations, spec });
         world.apply_ok(remove.clone());

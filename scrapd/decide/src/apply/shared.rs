@@ -30,8 +30,9 @@ pub(super) fn require_available(
         };
         return Err(Refusal::Impossible { why: format!("there is no volume `{name}`"), hint });
     }
-    let maps_ids = spec.volumes.iter().any(|it| it.user.or(it.group).is_some());
-    let has_other_path = spec.devices.iter().any(|it| DeviceSource::Path(it.target()) != it.source);
+    let maps_ids = spec.program().volumes.iter().any(|it| it.user.or(it.group).is_some());
+    let has_other_path =
+        spec.program().devices.iter().any(|it| DeviceSource::Path(it.target()) != it.source);
     if is_jail(cluster, template) && (maps_ids || has_other_path) {
         return Err(Refusal::Impossible {
             why: "a jail has the user ids of its volumes, and the paths of the devices on its node"

@@ -150,7 +150,7 @@ fn why_unsupported(cluster: &Cluster, spec: &GrainSpec) -> Option<&'static str> 
         }
         // The state stores refusals, so this is the text of version 0.1.6.
         Workload::Volume { .. } => Some("a volume sends no answers that could wait for a copy"),
-        Workload::System { .. } | Workload::Application(_) => None,
+        Workload::System { .. } | Workload::Application { .. } => None,
     }
 }
 

@@ -40,7 +40,7 @@ pub use orphans::{data_missing_in_grain, discard, fork, promote};
 #[must_use]
 pub fn restart_causes(cluster: &Cluster, grain: &Grain, new: &GrainSpec) -> Vec<&'static str> {
     // Otherwise the change starts or stops the grain.
-    let keeps_running = grain.should_run() && new.running;
+    let keeps_running = grain.should_run() && new.program().running;
     if keeps_running { changes_needing_restart(cluster, grain, new) } else { Vec::new() }
 }
 
@@ -194,7 +194,7 @@ pub fn failover(view: PlannerInput<'_>, grain: &Grain, work: &Work) -> DryRun {
 fn failover_steps(cluster: &Cluster, promotions: &Promotions<'_>, from: NodeId) -> Vec<String> {
     let mut steps = Vec::new();
     for (grain, copy) in promotions {
-        let verb = match (grain.is_volume(), grain.spec.running) {
+        let verb = match (grain.is_volume(), grain.program().running) {
             (true, _) => "continue",
             (false, true) => "start",
             (false, false) => "keep the stopped",

@@ -86,12 +86,12 @@ fn plan_outage(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     let mut batteries = cluster.members().filter_map(|node| node.battery?.empty_at);
     let is_late = must_stop && batteries.any(|empty_at| now + SHUTDOWN_RESERVE >= empty_at);
     let running = cluster.grains.values().filter(|grain| may_still_run(view, grain));
-    let next_order = running.map(|grain| grain.spec.stop.order).min();
+    let next_order = running.map(|grain| grain.program().stop.order).min();
     for grain in cluster.grains.values() {
         let Some(owner) = grain.owner else { continue };
         // A node without a UPS has lost its power, too. It returns with the newest data of its grains.
         let is_lost = !view.is_online(owner);
-        let is_next = must_stop && next_order == Some(grain.spec.stop.order);
+        let is_next = must_stop && next_order == Some(grain.program().stop.order);
         if grain.should_run() && (is_lost || is_next || is_late) {
             plan.commands.push(Command::SuspendGrain { grain: grain.id });
         } else if grain.suspended.is_some() && !is_lost && has_time {
@@ -110,7 +110,7 @@ fn may_still_run(view: PlannerInput<'_>, grain: &Grain) -> bool {
 fn plan_return(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     let Some(order) = next_order_to_resume(view.cluster) else { return };
     let mut starting = view.cluster.grains.values().filter(|grain| {
-        grain.spec.stop.order > order && grain.should_run() && grain.started.is_none()
+        grain.program().stop.order > order && grain.should_run() && grain.started.is_none()
     });
     let first =
         starting.next().filter(|_| view.elapsed(TimerKey::NextToResume(order)) < STARTS_WITHIN);
@@ -118,7 +118,7 @@ fn plan_return(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     for grain in view.cluster.grains.values().filter(|grain| grain.suspended.is_some()) {
         let owner = view.cluster.owner_of(grain);
         let absent = owner.filter(|owner| !is_on_mains(owner) && left > 0);
-        let is_next = grain.spec.stop.order == order && first.is_none();
+        let is_next = grain.program().stop.order == order && first.is_none();
         if !grain.is_wanted() || is_next && absent.is_none() {
             plan.commands.push(Command::ResumeGrain { grain: grain.id });
             continue;
@@ -170,7 +170,7 @@ mod tests {
             ([Some(1200), None], 10, 30),
         ] {
             let mut world = TestCluster::web(&[2]);
-            world.cluster.grains.get_mut(&WEB).unwrap().spec.stop.timeout =
+            world.cluster.grains.get_mut(&WEB).unwrap().program_mut().stop.timeout =
                 Span::from_secs(timeout);
             for (node, runtime) in (1..).zip(runtimes) {
                 report(&mut world, node, PowerSupply::Battery, runtime);

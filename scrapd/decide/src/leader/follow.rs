@@ -29,7 +29,7 @@ pub(crate) fn begin(
 ) {
     let is_misplaced = loads.anchors.misplaced(view.cluster, grain).is_some();
     let needs_nothing =
-        grain.spec.volumes.is_empty() && grain.spec.devices.is_empty() && !is_misplaced;
+        grain.program().volumes.is_empty() && grain.program().devices.is_empty() && !is_misplaced;
     if needs_nothing || !grain.should_run() || loads.has_placed(grain) {
         return;
     }
@@ -99,7 +99,11 @@ fn destination(
     lacks_offer(cluster, grain, owner.id)?;
     // A directory can be missing while its server starts, and an operator has to decide about another version of ZFS.
     let devices = NodeDevices::of(cluster, owner.id).filter(|_| is_settled)?;
-    grain.spec.devices.iter().find(|it| !it.optional && devices.find(Some(grain), it).is_err())?;
+    grain
+        .program()
+        .devices
+        .iter()
+        .find(|it| !it.optional && devices.find(Some(grain), it).is_err())?;
     // If the node with the device cannot take the group, the user should learn why.
     let has_it =
         || cluster.nodes.keys().copied().find(|node| view.is_online(*node) && has_all(*node));

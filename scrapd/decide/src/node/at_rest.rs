@@ -35,7 +35,7 @@ pub fn accepts_files_at_rest(
 ) -> bool {
     let is_at_rest = cluster.grains.get(&grain).is_some_and(|grain| {
         let is_free = match &grain.spec.workload {
-            Workload::Process { .. } | Workload::Application(_) => {
+            Workload::Process { .. } | Workload::Application { .. } => {
                 !GrainContext::new(me, cluster, host, now, grain).is_alive()
             }
             Workload::System { .. } => false,

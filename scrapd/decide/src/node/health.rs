@@ -13,7 +13,7 @@ const UNHEALTHY_AFTER: u32 = 3;
 /// Returns whether a supervisor in the grain checks its services, and restarts each alone.
 fn has_supervisor(context: GrainContext<'_>) -> bool {
     match &context.grain.spec.workload {
-        Workload::Application(_) => true,
+        Workload::Application { .. } => true,
         Workload::Process { .. } | Workload::System { .. } | Workload::Volume { .. } => false,
     }
 }
@@ -21,7 +21,7 @@ fn has_supervisor(context: GrainContext<'_>) -> bool {
 /// Returns why a grain that runs here is unhealthy, if it is. Failures in the grace period after its start, during its
 /// maintenance, and of checks from before the last change of its spec do not count.
 fn failure(context: GrainContext<'_>) -> Option<String> {
-    let health = context.grain.spec.health.as_ref()?;
+    let health = context.grain.program().health.as_ref()?;
     let run = context.run.filter(|run| run.alive && run.epoch == context.grain.epoch)?;
     let generation = context.grain.generation;
     // A service that has failed for good counts during the grace period, too.
@@ -59,7 +59,7 @@ pub(super) fn lasting_failure(context: GrainContext<'_>) -> Option<String> {
     if has_supervisor(context) {
         return Some(why);
     }
-    let grace = context.grain.spec.health.as_ref()?.grace;
+    let grace = context.grain.program().health.as_ref()?.grace;
     let is_lasting = match restart_target(context) {
         Some(RestartTarget::Grain) => true,
         Some(RestartTarget::Service(_)) => false,
@@ -80,7 +80,7 @@ pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
     let run = context.run.filter(|run| run.epoch == epoch && !is_undone)?;
     let is_reported = context.grain.health_error.is_some();
     let Some(health_error) = failure(context) else {
-        let is_healthy = run.healthy == Some(true) || context.grain.spec.health.is_none();
+        let is_healthy = run.healthy == Some(true) || context.grain.program().health.is_none();
         let report = Command::GrainHealth { grain, epoch, health_error: None, restart: None, seen };
         return (is_reported && is_healthy).then_some(report);
     };

@@ -77,14 +77,15 @@ fn is_here(me: NodeId, grain: &Grain, host: &HostFacts) -> bool {
 #[must_use]
 pub fn grain_interface(cluster: &Cluster, grain: &Grain) -> Option<GrainInterface> {
     let attachment = grain.attachment()?;
-    let second_network = grain.spec.second_network.as_ref();
-    let (mut ingress, mut egress) = (grain.spec.ingress.clone(), grain.spec.egress.clone());
+    let second_network = grain.program().second_network.as_ref();
+    let (mut ingress, mut egress) =
+        (grain.program().ingress.clone(), grain.program().egress.clone());
     if let Some((proxy, _)) = proxy(cluster) {
         ingress.extend(derived_ingress(grain, proxy));
         egress.extend(derived_egress(cluster, grain, proxy));
     }
     let link = |it: &GrainNetwork| (keeps_mac(cluster, it), it.discovery.clone());
-    let links = [grain.spec.network.as_ref(), second_network].map(|it| it.map(link));
+    let links = [grain.program().network.as_ref(), second_network].map(|it| it.map(link));
     (attachment.v4.is_some() || attachment.v6.is_some()).then(|| GrainInterface {
         mac: attachment.mac,
         v4: attachment.v4,
@@ -95,6 +96,7 @@ pub fn grain_interface(cluster: &Cluster, grain: &Grain) -> Option<GrainInterfac
         links: links.map(Option::unwrap_or_default),
         tunnelled: grain
             .spec
+            .program()
             .tunnel
             .iter()
             .flat_map(|it| &it.outbound)

@@ -105,7 +105,7 @@ fn run_change(context: GrainContext<'_>) -> Option<Command> {
 /// after some time. During maintenance, services can be off on purpose. So the grace period of the check is enough, and
 /// a migration succeeds.
 fn started_at(context: GrainContext<'_>, run: &RunFacts) -> Option<Timestamp> {
-    match (&context.grain.spec.health, run.ready) {
+    match (&context.grain.program().health, run.ready) {
         (None, ready) => {
             ready.filter(|ready| run.up && context.now.wall.since(*ready) >= RunFacts::STAYS_UP)
         }

@@ -130,7 +130,7 @@ fn program_without_health_check_counts_as_started_after_staying_up() {
     ] {
         (run.ready, run.up) = (Some(began(&world, ready)), up);
         let check = serde_json::from_value(serde_json::json!({"tcp": {"port": 80}})).unwrap();
-        world.cluster.grains.get_mut(&WEB).unwrap().spec.health = checked.then_some(check);
+        world.cluster.grains.get_mut(&WEB).unwrap().program_mut().health = checked.then_some(check);
         host.runs.insert(WEB, run.clone());
         assert_eq!(reports(&world, &host), counts, "{ready} {up} {checked}");
     }
@@ -164,7 +164,8 @@ fn stop_takes_at_most_the_timeout_and_the_rest_of_the_lease() {
         (true, 60_000, 90_000, 0),
     ] {
         let spec = &mut world.cluster.grains.get_mut(&WEB).unwrap().spec;
-        (spec.running, spec.stop.timeout) = (runs, Span::from_ms(timeout));
+        (spec.program_mut().unwrap().running, spec.program_mut().unwrap().stop.timeout) =
+            (runs, Span::from_ms(timeout));
         let mut host = host(&world, ago);
         host.data.insert(WEB, head("1.1", 1));
         host.runs.insert(WEB, running(1, true));

@@ -99,7 +99,10 @@ impl Loads<'_> {
         grain: &Grain,
         counts: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        if !grain.shares() && grain.spec.devices.is_empty() && grain.spec.volumes.is_empty() {
+        if !grain.shares()
+            && grain.program().devices.is_empty()
+            && grain.program().volumes.is_empty()
+        {
             return None;
         }
         let group = cluster.group_of(grain);

@@ -51,9 +51,9 @@ impl Anchors {
         }
         let mut rest: Vec<&Grain> = cluster
             .live_grains()
-            .filter(|it| it.is_wanted() && it.spec.network.is_some())
+            .filter(|it| it.is_wanted() && it.spec.program().network.is_some())
             .collect();
-        rest.sort_by_key(|it| (it.spec.proxy.is_some(), std::cmp::Reverse(it.id)));
+        rest.sort_by_key(|it| (it.spec.program().proxy.is_some(), std::cmp::Reverse(it.id)));
         let mut of = BTreeMap::new();
         while let Some(anchor) = rest.pop() {
             let mut found = vec![anchor];

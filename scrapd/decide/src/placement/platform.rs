@@ -82,7 +82,7 @@ pub(super) fn lacks_platform(
             let other = || Unfit::Arch { has: facts.arch.clone(), needs: arch.clone() };
             lacks_system(os, facts).or_else(|| (facts.arch != *arch).then(other))
         }
-        Workload::Application(_) => lacks_system(LINUX, facts).or_else(|| {
+        Workload::Application { .. } => lacks_system(LINUX, facts).or_else(|| {
             let why = architecture_obstacle(grain, spec, &facts.arch)?;
             Some(Unfit::AppArch { has: facts.arch.clone(), why })
         }),
@@ -108,7 +108,7 @@ pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
             let template = template_for(cluster, Some(grain), &grain.spec);
             template.map(|it| (it.os.as_str(), &it.arch)).unzip()
         }
-        Workload::Application(app) => (Some(LINUX), app.architecture.as_ref()),
+        Workload::Application { app, .. } => (Some(LINUX), app.architecture.as_ref()),
         Workload::Process { .. } | Workload::Volume { .. } => (None, None),
     };
     let kind =
@@ -116,7 +116,7 @@ pub(crate) fn needed_node(cluster: &Cluster, grain: &Grain) -> String {
     let runtime =
         format!("a data node with `runtime = \"{}\"`", kind.unwrap_or(RuntimeKind::Process));
     let arch = arch.map(|arch| format!(" on {arch}")).unwrap_or_default();
-    let networks = match (&grain.spec.network, &grain.spec.tunnel) {
+    let networks = match (&grain.program().network, &grain.program().tunnel) {
         (None, _) => "",
         (Some(_), None) => " that has its networks",
         (Some(_), Some(_)) => " that has its networks and WireGuard",
@@ -159,7 +159,7 @@ pub(crate) fn wrong_node_hint(cluster: &Cluster, grain: &Grain, node: NodeId) ->
             "node {node} {lacks}; `scrapctl node devices` lists what each node has"
         ));
     }
-    let is_wrong = grain.spec.running && !can_run(cluster, grain, node);
+    let is_wrong = grain.program().running && !can_run(cluster, grain, node);
     (is_wrong && runs_elsewhere(cluster, grain)).then(|| {
         format!("omit `--to`, or name another node: `scrapctl place {}` lists them", grain.name)
     })

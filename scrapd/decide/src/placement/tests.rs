@@ -6,7 +6,7 @@ use scrap_schema::spec::{GrainNetwork, Labels, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use super::{Loads, PlacementPurpose, PlacementRequest, Ranking, place};
-use crate::fixture::{TestCluster, WEB, add_template, copy, system_of};
+use crate::fixture::{TestCluster, WEB, add_template, copy, set_workload, system_of};
 use crate::state::cluster::{Grain, Node};
 
 fn labels(text: &str) -> Labels {
@@ -57,7 +57,7 @@ fn every_refusal_names_what_is_missing() {
     check(|world| node(world, 2).facts.runtimes.clear(), Copy, "");
     let network = |world: &mut TestCluster| {
         let name = "grains".parse().unwrap();
-        grain(world, WEB).spec.network = Some(GrainNetwork::named(name));
+        grain(world, WEB).program_mut().network = Some(GrainNetwork::named(name));
     };
     check(network, Run, "has no network for grains");
     check(network, Copy, "");
@@ -92,7 +92,8 @@ fn grain_runs_only_where_both_networks_are() {
             let [first, second] =
                 [first, second].map(|name| Some(GrainNetwork::named(name.parse().unwrap())));
             let spec = &mut grain(world, WEB).spec;
-            (spec.network, spec.second_network) = (first, second);
+            (spec.program_mut().unwrap().network, spec.program_mut().unwrap().second_network) =
+                (first, second);
         }
     };
     check(with("grains", "devices", "devices"), Run, "");
@@ -109,7 +110,7 @@ fn from_template(world: &mut TestCluster) {
     world.apply_ok(add_template(template, "debian-13"));
     let grain = grain(world, WEB);
     grain.template = Some(template);
-    grain.spec.workload = system_of("debian-13");
+    set_workload(&mut grain.spec, system_of("debian-13"));
 }
 
 #[test]

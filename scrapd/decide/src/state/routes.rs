@@ -34,7 +34,7 @@ impl Route<'_> {
     /// Returns whether the name leads to the dashboard on the node of the proxy, instead of a port of its grain.
     #[must_use]
     pub fn is_dashboard(&self) -> bool {
-        self.grain.spec.proxy.is_some()
+        self.grain.program().proxy.is_some()
     }
 
     /// Returns the address to which a proxy connects: the first one of a family that it has, too.
@@ -46,7 +46,7 @@ impl Route<'_> {
 
 /// Returns the addresses of a grain in its first network.
 pub fn addresses(grain: &Grain) -> impl Iterator<Item = IpAddr> + use<> {
-    let has_network = grain.spec.network.is_some();
+    let has_network = grain.program().network.is_some();
     grain.first_addresses().addresses().filter(move |_| has_network)
 }
 
@@ -57,7 +57,7 @@ fn same_family(grain: &Grain, other: IpAddr) -> Option<IpAddr> {
 /// Returns the proxy of the cluster.
 #[must_use]
 pub fn proxy(cluster: &Cluster) -> Option<(&Grain, &ProxySpec)> {
-    cluster.live_grains().find_map(|grain| Some((grain, grain.spec.proxy.as_ref()?)))
+    cluster.live_grains().find_map(|grain| Some((grain, grain.program().proxy.as_ref()?)))
 }
 
 /// Returns the name of the dashboard at the proxy, if the proxy runs.
@@ -70,7 +70,7 @@ pub fn dashboard_host(cluster: &Cluster) -> Option<&HostName> {
 
 /// Returns the names of one grain. A grain in the trash has none.
 pub fn routes_of(grain: &Grain) -> impl Iterator<Item = Route<'_>> {
-    let rules = grain.spec.ingress.iter().filter(|_| grain.trashed_until.is_none());
+    let rules = grain.program().ingress.iter().filter(|_| grain.trashed_until.is_none());
     rules.filter_map(move |rule| {
         Some(Route { host: rule.host.as_ref()?, grain, port: rule.port?, rule })
     })
@@ -142,7 +142,7 @@ fn overlap((one, ports): Service, (other, other_ports): Service) -> bool {
 /// Returns the destinations to which a grain may connect on a TCP port.
 fn destinations(grain: &Grain, port: u16) -> impl Iterator<Item = Peers> {
     let wanted = (Protocol::Tcp, Some((port, port)));
-    let rules = grain.spec.egress.iter();
+    let rules = grain.program().egress.iter();
     rules.filter(move |rule| overlap((rule.protocol, rule.range()), wanted)).map(|rule| rule.to)
 }
 
@@ -181,9 +181,9 @@ pub fn local_clients(cluster: &Cluster, networks: &[Cidr], routers: &[IpAddr]) -
 fn reachable_addresses(client: &Grain, server: &Grain) -> impl Iterator<Item = IpAddr> {
     addresses(server).filter(move |to| {
         let Some(from) = same_family(client, *to) else { return false };
-        let leaving = client.spec.egress.iter().filter(|rule| includes(rule.to, *to));
+        let leaving = client.program().egress.iter().filter(|rule| includes(rule.to, *to));
         leaving.map(|rule| (rule.protocol, rule.range())).any(|service| {
-            server.spec.ingress.iter().any(|rule| {
+            server.program().ingress.iter().any(|rule| {
                 rule.from.is_some_and(|peers| includes(peers, from))
                     && overlap(service, (rule.protocol, rule.range()))
             })
@@ -195,9 +195,14 @@ fn reachable_addresses(client: &Grain, server: &Grain) -> impl Iterator<Item = I
 /// Rules for whole networks state no such need.
 pub(crate) fn is_client_of(client: &Grain, server: &Grain) -> bool {
     let names = |peers: Peers, grain| addresses(grain).any(|address| peers == only(address));
-    let is_named = client.spec.egress.iter().any(|rule| names(rule.to, server))
-        || server.spec.ingress.iter().filter_map(|rule| rule.from).any(|from| names(from, client));
-    client.spec.proxy.is_some() && routes_of(server).next().is_some()
+    let is_named = client.program().egress.iter().any(|rule| names(rule.to, server))
+        || server
+            .program()
+            .ingress
+            .iter()
+            .filter_map(|rule| rule.from)
+            .any(|from| names(from, client));
+    client.program().proxy.is_some() && routes_of(server).next().is_some()
         || is_named && reachable_addresses(client, server).next().is_some()
 }
 

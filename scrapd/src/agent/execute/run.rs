@@ -82,10 +82,10 @@ pub(super) async fn start(
     host.datasets.ensure_head_mounted(grain).await?;
     let attached = shared::attach(local, &desired).await?;
     let (command, mut mounts) = match &desired.spec.workload {
-        Workload::Process { command } | Workload::System { command, .. } => {
+        Workload::Process { command, .. } | Workload::System { command, .. } => {
             (command.to_vec(), Vec::new())
         }
-        Workload::Application(_) => apps::stage(local, &desired, &attached.devices).await?,
+        Workload::Application { .. } => apps::stage(local, &desired, &attached.devices).await?,
         Workload::Volume { .. } => return Err("a volume has no program".into()),
     };
     prepare(local, grain).await?;
@@ -148,7 +148,7 @@ pub(super) async fn deliver_secrets(
 ) -> Result<Option<PathBuf>, BoxError> {
     let place = &local.host.secrets;
     let root = local.consensus.read(|cluster| id_range(cluster, grain.id)).map(|ids| ids.base);
-    Ok(match (grain.spec.secrets.is_empty(), grain.spec.app()) {
+    Ok(match (grain.program().secrets.is_empty(), grain.spec.app()) {
         (true, None) => None,
         (true, Some(_)) => Some(place.write_grain(grain.id, root, &BTreeMap::new())?),
         (false, _) => Some(secrets::deliver(&local.certificates, place, grain.id, root).await?),
@@ -164,7 +164,7 @@ fn environment(
 ) -> BTreeMap<String, String> {
     let (grain, is_isolated) = (desired.id, desired.spec.is_isolated());
     let data = local.host.datasets.path(grain);
-    let mut env = desired.spec.env.clone();
+    let mut env = desired.spec.program().env.clone();
     let instance_env = [
         ("SCRAP_GRAIN", desired.name.to_string()),
         ("SCRAP_GRAIN_ID", grain.to_string()),

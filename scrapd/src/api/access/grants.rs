@@ -50,8 +50,8 @@ fn check(
     wanted: &GrainSpec,
     has: Option<&GrainSpec>,
 ) -> ApiResult<()> {
-    let present = || has.into_iter().flat_map(|it| &it.volumes);
-    let new = wanted.volumes.iter().filter(|it| {
+    let present = || has.into_iter().flat_map(|it| &it.program().volumes);
+    let new = wanted.program().volumes.iter().filter(|it| {
         !present().any(|old| {
             (&old.name, &old.directory) == (&it.name, &it.directory)
                 && (it.read_only || !old.read_only)
@@ -62,13 +62,16 @@ fn check(
             .check_may_find(cluster, name.as_str())
             .map_err(|_| ApiError::not_found("volume", name))?;
     }
-    let has_device =
-        |source: &_| has.is_some_and(|it| it.devices.iter().any(|it| it.source == *source));
-    let device = wanted.devices.iter().find(|it| !has_device(&it.source));
+    let has_device = |source: &_| {
+        has.is_some_and(|it| it.program().devices.iter().any(|it| it.source == *source))
+    };
+    let device = wanted.program().devices.iter().find(|it| !has_device(&it.source));
     let adopted = wanted.adoption().filter(|_| has.is_none());
-    let had = |rule| has.is_some_and(|it| it.proxy.is_some() && it.ingress.contains(rule));
-    let is_new_dashboard =
-        wanted.proxy.is_some() && wanted.ingress.iter().any(|it| it.host.is_some() && !had(it));
+    let had = |rule| {
+        has.is_some_and(|it| it.program().proxy.is_some() && it.program().ingress.contains(rule))
+    };
+    let is_new_dashboard = wanted.program().proxy.is_some()
+        && wanted.program().ingress.iter().any(|it| it.host.is_some() && !had(it));
     let granted = (device.map(|it| format!("device {}", it.source)))
         .or_else(|| {
             new.filter_map(|it| it.directory.as_ref()).next().map(|it| format!("directory {it}"))

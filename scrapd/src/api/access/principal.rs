@@ -184,16 +184,16 @@ impl Principal {
             Err(self.limited(&format!(", and may not {change}")).hint(hint))
         };
         // Secrets have no labels.
-        let has_secret = |name: &Name| has.is_some_and(|it| it.secrets.contains(name));
-        if let Some(name) = spec.secrets.iter().find(|name| !has_secret(name)) {
+        let has_secret = |name: &Name| has.is_some_and(|it| it.program().secrets.contains(name));
+        if let Some(name) = spec.program().secrets.iter().find(|name| !has_secret(name)) {
             return refuse(&format!("add the secret `{name}` to them"), "add it to `spec.secrets`");
         }
         // The proxy sees all requests of other grains and machines, and a DHCP server can redirect them.
-        if spec.proxy.as_ref() != has.and_then(|it| it.proxy.as_ref()) {
+        if spec.program().proxy.as_ref() != has.and_then(|it| it.program().proxy.as_ref()) {
             return refuse("set `proxy`", "do it");
         }
         // Its ports are public whatever the router forwards.
-        if spec.tunnel.as_ref() != has.and_then(|it| it.tunnel.as_ref()) {
+        if spec.program().tunnel.as_ref() != has.and_then(|it| it.program().tunnel.as_ref()) {
             return refuse("set `tunnel`", "do it");
         }
         let serves_dhcp =

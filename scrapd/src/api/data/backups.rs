@@ -182,7 +182,8 @@ fn plan_restore(
     }
     let mut new = definition.clone();
     if let Some(name) = &body.name {
-        (new.name, new.spec.running) = (name.clone(), body.running && !new.spec.is_volume());
+        new.name = name.clone();
+        new.spec.set_running(body.running);
         clear_addresses(&mut new.spec);
     }
     let images =
@@ -194,7 +195,7 @@ fn plan_restore(
         definition.name
     );
     let mut steps = vec![create, read];
-    let last = if new.spec.running { "start it" } else { "leave it stopped" };
+    let last = if new.spec.program().running { "start it" } else { "leave it stopped" };
     steps.extend((!new.spec.is_volume()).then(|| last.to_owned()));
     steps.extend(unchanged_volumes(&new.spec, "this"));
     steps.extend(unrestored_children(&series.record.children));

@@ -18,7 +18,7 @@ use scrap_schema::problem::{Code, FieldError};
 use crate::api::access::authorization;
 use crate::api::openapi::PlannedOrStarted;
 use crate::api::request::changes::OperationRequest;
-use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::{ApiRequest, Named, QueryParams};
 use crate::api::request::state::{Api, find_grain, fresh_operation, new_id};
 use crate::api::server::owner_proxy::{RoutedResult, route_to_node};
@@ -109,12 +109,12 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
     };
     let mut spec =
         if like.id == orphan.key.grain { like.spec_for_orphan(orphan) } else { like.spec };
-    spec.change_env(body.env);
-    spec.running = body.running && !spec.is_volume();
+    spec.change_env(body.env).map_err(|fault| bad_manifest(vec![fault]))?;
+    spec.set_running(body.running);
     actions::clear_addresses(&mut spec);
     let faults = scrap_schema::strict::Validate::validate(&spec);
     if !faults.is_empty() {
-        return Err(crate::api::request::error::bad_manifest(faults));
+        return Err(bad_manifest(faults));
     }
     let (labels, annotations) = (like.labels, like.annotations);
     Ok(GrainDefinition { name: body.name, labels, annotations, spec })

@@ -20,7 +20,7 @@ pub(crate) const SECRET_MAX: usize = 64 << 10;
 
 fn view(cluster: &Cluster, name: &Name, secret: &SecretState) -> SecretView {
     let uses = cluster.grains.values().filter(|grain| {
-        grain.spec.secrets.contains(name) || grain.source_secrets().any(|it| it == *name)
+        grain.program().secrets.contains(name) || grain.source_secrets().any(|it| it == *name)
     });
     let (by, set) = (secret.by.clone(), secret.set);
     SecretView { name: name.clone(), by, set, grains: uses.map(|it| it.name.clone()).collect() }

@@ -26,7 +26,7 @@ pub(crate) async fn file(api: Api, Named(name): Named, request: ApiRequest) -> A
         root.ok_or_else(|| ApiError::unavailable("the leader does not have the CA key yet"))?;
     let (endpoint, text) = api.read(|cluster| {
         let grain = find_grain(cluster, &name)?;
-        let Some(endpoint) = grain.spec.tunnel.as_ref().map(|it| &it.endpoint) else {
+        let Some(endpoint) = grain.program().tunnel.as_ref().map(|it| &it.endpoint) else {
             return Err(ApiError::new(Code::NotFound, format!("{} has no tunnel", grain.title()))
                 .hint(format!("add `tunnel: {{endpoint: VPS, ports: [PORT]}}` to its spec: scrapctl edit grain {}", grain.name)));
         };

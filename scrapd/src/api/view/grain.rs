@@ -41,7 +41,7 @@ pub(crate) fn grain(input: &ViewInput<'_>, grain: &Grain) -> GrainView {
 fn users(input: &ViewInput<'_>, volume: &Grain) -> Vec<VolumeUser> {
     let user = |grain: &Grain| {
         let mount =
-            grain.spec.volumes.iter().find(|it| {
+            grain.program().volumes.iter().find(|it| {
                 input.cluster.with_children(&it.name).any(|name| *name == volume.name)
             })?;
         Some(VolumeUser { grain: grain.name.clone(), read_only: mount.read_only })

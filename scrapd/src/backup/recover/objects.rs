@@ -154,7 +154,7 @@ impl Recovery<'_> {
             }
         }
         restores.sort_by_key(|(it, backup)| {
-            (!it.spec.is_volume(), Reverse(it.spec.stop.order), backup.size)
+            (!it.spec.is_volume(), Reverse(it.spec.program().stop.order), backup.size)
         });
         for (mut definition, Backup { id, time, warning, .. }) in restores {
             if *rehearse {

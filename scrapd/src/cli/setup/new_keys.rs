@@ -117,7 +117,7 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
             format!("  target {name} becomes read-only; its backups stay readable")
         }),
     );
-    let tunnels = cluster.grains.values().filter(|it| it.spec.tunnel.is_some());
+    let tunnels = cluster.grains.values().filter(|it| it.spec.program().tunnel.is_some());
     lines.extend(tunnels.map(|it| {
         format!("  the VPS of {0} needs a new file: scrapctl network tunnel {0}", it.name)
     }));
@@ -134,7 +134,7 @@ pub(super) fn describe(cluster: &Cluster) -> Vec<String> {
         };
         format!("the password of all backups on target {name}{login}")
     }));
-    let proxies = cluster.grains.values().filter(|grain| grain.spec.proxy.is_some());
+    let proxies = cluster.grains.values().filter(|grain| grain.program().proxy.is_some());
     known.extend(
         proxies.map(|it| {
             format!("the keys of the certificates and of the ACME account of {}", it.name)

@@ -6,8 +6,8 @@ use scrap_decide::state::cluster::Grain;
 use scrap_host::app::{self, Plan};
 use scrap_host::runtime::{Device, Mount, Runtime as _};
 use scrap_host::storage::datasets::Datasets as _;
-use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::App;
+use scrap_schema::spec::{GrainSpec, Program};
 use scrap_schema::unit::Bytes;
 use tokio::task::spawn_blocking;
 
@@ -92,7 +92,7 @@ async fn plan(
     let private =
         grain.spec.app().into_iter().chain([&wanted.app]).flat_map(|app: &App| &app.secret);
     let private: Vec<_> = private.collect();
-    let secrets = grain.spec.secrets.iter().filter(|name| !private.contains(name));
+    let secrets = grain.program().secrets.iter().filter(|name| !private.contains(name));
     let mut plan = Plan {
         app: wanted.app.clone(),
         images,
@@ -101,7 +101,7 @@ async fn plan(
         // No record shows yet which ports of imported services stay closed.
         is_on_trial: grain.app.present.on_trial && !grain.has_just_received_data(),
         conversions,
-        volumes: grain.spec.volumes.clone(),
+        volumes: grain.program().volumes.clone(),
         devices: devices.iter().map(|it| it.name.clone()).collect(),
         secrets: secrets.map(ToString::to_string).collect(),
         ..Plan::default()
@@ -114,8 +114,8 @@ async fn plan(
 /// Returns a hash of the settings that a container gets only at its start.
 fn container_hash(grain: &Grain) -> String {
     // All fields are listed, so that a new one needs a decision here.
-    let GrainSpec {
-        workload: _,
+    let GrainSpec { workload: _, resources: _, policy: _, placement: _ } = &grain.spec;
+    let Program {
         env,
         network,
         second_network,
@@ -123,17 +123,14 @@ fn container_hash(grain: &Grain) -> String {
         devices,
         proxy,
         secrets: _,
-        resources: _,
         ingress: _,
         egress: _,
         tunnel: _,
         health: _,
-        policy: _,
-        placement: _,
         stop: _,
         backup: _,
         running: _,
-    } = &grain.spec;
+    } = grain.program();
     let (template, command) = (grain.spec.template(), grain.spec.command());
     let own = (&grain.name, grain.spec.stop_timeout());
     let all = (own, template, command, env, network, second_network, volumes, devices, proxy);

@@ -153,7 +153,7 @@ fn waits_for_shared(sim: &Sim, grain: &Grain, has_reason: impl Fn(GrainId) -> bo
     let lacks_device =
         grain.owner.is_some_and(|owner| cluster.nodes[&owner].offer.devices.is_empty());
     volumes.any(|it| is_away(it) && (has_reason(it.id) || has_reason(grain.id)))
-        || !grain.spec.devices.is_empty() && lacks_device && has_reason(grain.id)
+        || !grain.spec.program().devices.is_empty() && lacks_device && has_reason(grain.id)
 }
 
 /// Checks that a grain with a copy in step has a synchronous one, and that the snapshots of its rounds are pruned.

@@ -5,7 +5,7 @@ use scrap_schema::command::{GrainDefinition, SeriesRecord};
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Guid, Snapshot};
-use scrap_schema::spec::{GrainSpec, Labels, Placement};
+use scrap_schema::spec::{GrainSpec, Labels, Placement, Program};
 use scrap_schema::unit::Bytes;
 
 use crate::apply::change::StateChange;
@@ -163,8 +163,7 @@ fn create_successor(
     record: &SeriesRecord,
 ) -> Result<(), Refusal> {
     let mut with_addresses = definition.clone();
-    let spec = &mut with_addresses.spec;
-    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
+    for network in with_addresses.spec.program_mut().into_iter().flat_map(Program::networks_mut) {
         let former = record.networks.iter().find(|former| former.name == network.name);
         *network = former.unwrap_or(network).clone();
     }
@@ -236,6 +235,7 @@ fn spec_of_copy(mut spec: GrainSpec, size: Option<Bytes>) -> GrainSpec {
     let limit = Some(spec.resources.disk).filter(|limit| limit.0 > 0);
     spec.resources.disk = needed.into_iter().chain(limit).min().unwrap_or_default();
     spec.resources.reserve = None;
-    (spec.backup, spec.placement, spec.running) = (None, Placement::default(), true);
+    spec.placement = Placement::default();
+    spec.program_mut().into_iter().for_each(|it| (it.backup, it.running) = (None, true));
     isolated(spec)
 }

@@ -7,7 +7,7 @@ use scrap_schema::spec::{GrainNetwork, GrainSpec, NetworkSpec};
 use scrap_schema::time::Timestamp;
 use serde_json::{Value, json};
 
-use crate::fixture::{TestCluster, add_template, system_of, text};
+use crate::fixture::{TestCluster, add_template, set_workload, system_of, text};
 use crate::state::check::check_invariants;
 use crate::state::cluster::IDS_FIRST;
 
@@ -24,7 +24,8 @@ fn put(name: &str, spec: Value) -> Command {
 fn system(name: &str, requested: Value) -> GrainDefinition {
     let plain = text(name);
     let network: Option<GrainNetwork> = serde_json::from_value(requested).unwrap();
-    let spec = GrainSpec { workload: system_of("debian-13"), network, ..plain.spec };
+    let mut spec = GrainSpec { workload: system_of("debian-13"), ..plain.spec };
+    spec.program_mut().unwrap().network = network;
     GrainDefinition { spec, ..plain }
 }
 
@@ -255,9 +256,9 @@ fn address_changes_only_while_grain_is_stopped() {
     assert_eq!((v4(&world, 1), world.grain_state(grain).attachment()), ("10.0.0.1".into(), None));
     world.apply_ok(update(1, json!({"name": "grains", "address": "10.0.0.1"})));
     let mut stopped = system("any", other);
-    stopped.spec.running = false;
+    stopped.spec.set_running(false);
     let mut off = system("any", json!({"name": "grains"}));
-    off.spec.running = false;
+    off.spec.set_running(false);
     let to = |definition: GrainDefinition| Command::UpdateGrain {
         grain,
         if_index: None,
@@ -280,7 +281,7 @@ fn template_of_grain_with_data_cannot_change() {
     let alpine = |world: &mut TestCluster| {
         let mut command = update(1, Value::Null);
         if let Command::UpdateGrain { spec, .. } = &mut command {
-            spec.workload = system_of("alpine");
+            set_workload(spec, system_of("alpine"));
         }
         world.try_apply(command)
     };
@@ -294,7 +295,7 @@ fn template_of_grain_with_data_cannot_change() {
     if let Command::CreateGrain { grain, operation, definition } = &mut new {
         (*grain, *operation) = (GrainId(2), OperationId(2));
         definition.name = "other".parse().unwrap();
-        definition.spec.workload = system_of("gentoo");
+        set_workload(&mut definition.spec, system_of("gentoo"));
     }
     assert_eq!(world.apply_refused(new).to_string(), "there is no template `gentoo`");
 }
@@ -346,7 +347,7 @@ fn networks_share_no_addresses() {
 fn with_second_network() -> Command {
     let mut command = create(1, json!({"name": "grains"}));
     if let Command::CreateGrain { definition, .. } = &mut command {
-        definition.spec.second_network =
+        definition.spec.program_mut().unwrap().second_network =
             serde_json::from_value(json!({"name": "devices"})).unwrap();
     }
     command

@@ -76,7 +76,7 @@ fn wishes() -> BoxedStrategy<Command> {
         }),
         1 => (grain(), name(), any::<bool>()).prop_map(|(grain, name, running)| {
             let mut new = text(name.as_str());
-            new.spec.running = running;
+            new.spec.set_running(running);
             let (labels, annotations, spec) = (new.labels, new.annotations, new.spec);
             Command::UpdateGrain { grain, if_index: None, labels, annotations, spec }
         }),

@@ -3,12 +3,12 @@
 use scrap_schema::command::{ApplyItem, Command};
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::operation::{OperationState, Work};
-use scrap_schema::spec::{GrainSpec, Workload};
+use scrap_schema::spec::GrainSpec;
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::AT;
 use crate::explain::preview::restart_causes;
-use crate::fixture::{TestCluster, WEB, snapshot, text};
+use crate::fixture::{TestCluster, WEB, process, set_workload, snapshot, text};
 use crate::state::cluster::{Outcome, Stage};
 use crate::state::refusal::Refusal;
 
@@ -48,22 +48,26 @@ fn update_is_refused_after_a_concurrent_change() {
     ));
 }
 
-fn process(program: &str) -> Workload {
-    Workload::Process { command: vec![program.to_owned()] }
-}
-
 /// Only nodes of version 0.1.0 restart a grain to change its limits.
 #[test]
 fn changed_settings_restart_the_grain_as_previewed() {
     type Change = fn(&mut GrainSpec);
     let changes: [(&'static str, Change, [bool; 2]); 7] = [
-        ("/spec/command", |spec| spec.workload = process("other"), [true, true]),
-        ("/spec/env", |spec| drop(spec.env.insert("A".into(), "b".into())), [true, true]),
+        ("/spec/command", |spec| set_workload(spec, process("other")), [true, true]),
+        (
+            "/spec/env",
+            |spec| drop(spec.program_mut().unwrap().env.insert("A".into(), "b".into())),
+            [true, true],
+        ),
         ("/spec/resources/memory", |spec| spec.resources.memory = Bytes(9 << 20), [false, true]),
         ("/spec/resources/cpu", |spec| spec.resources.cpu = MilliCpu(3000), [false, true]),
         ("/spec/resources/pids", |spec| spec.resources.pids = Some(99), [false, true]),
         ("/spec/resources/disk", |spec| spec.resources.disk = Bytes(1 << 39), [false, false]),
-        ("/spec/stop/timeout", |spec| spec.stop.timeout = Span::from_secs(77), [false, false]),
+        (
+            "/spec/stop/timeout",
+            |spec| spec.program_mut().unwrap().stop.timeout = Span::from_secs(77),
+            [false, false],
+        ),
     ];
     for (field, change, restarts) in changes {
         for (version, restarts) in [env!("CARGO_PKG_VERSION"), "0.1.0"].into_iter().zip(restarts) {
@@ -89,9 +93,10 @@ fn change_that_also_starts_or_stops_the_grain_is_previewed_without_a_restart() {
     for (is_running, will_run, restarts) in
         [(true, true, true), (true, false, false), (false, true, false)]
     {
-        world.cluster.grains.get_mut(&WEB).unwrap().spec.running = is_running;
-        let mut spec = GrainSpec { running: will_run, ..world.grain_state(WEB).spec.clone() };
-        spec.env.insert("A".to_owned(), "b".to_owned());
+        world.cluster.grains.get_mut(&WEB).unwrap().spec.set_running(is_running);
+        let mut spec = world.grain_state(WEB).spec.clone();
+        spec.set_running(will_run);
+        spec.program_mut().unwrap().env.insert("A".to_owned(), "b".to_owned());
         let causes = restart_causes(&world.cluster, world.grain_state(WEB), &spec);
         assert_eq!(!causes.is_empty(), restarts, "{is_running} {will_run}");
     }
@@ -103,7 +108,7 @@ fn restart_waits_until_no_operation_works_on_the_grain() {
     let epoch = Epoch(1);
     let change = |world: &mut TestCluster| {
         let mut spec = world.grain_state(WEB).spec.clone();
-        spec.env.insert("PASSWORD".to_owned(), "new".to_owned());
+        spec.program_mut().unwrap().env.insert("PASSWORD".to_owned(), "new".to_owned());
         let (labels, annotations, if_index) = (Default::default(), Default::default(), None);
         world.apply_ok(Command::UpdateGrain { grain: WEB, if_index, labels, annotations, spec });
         world.grain_state(WEB).stage == Stage::Restarting { operation: None }
@@ -142,7 +147,7 @@ fn restart_waits_until_no_operation_works_on_the_grain() {
 /// Applies the manifest of the grain with another program. Returns the operation that the client follows.
 fn apply(world: &mut TestCluster, program: &str) -> Option<(OperationId, Work)> {
     let mut definition = text("web");
-    definition.spec.workload = process(program);
+    set_workload(&mut definition.spec, process(program));
     let operation = OperationId(9_000 + u128::from(world.cluster.index));
     let items = vec![ApplyItem::Grain { new_id: GrainId(9), operation, definition }];
     let (prune, keep_until, unchanged_after) = (None, AT, None);

@@ -5,12 +5,12 @@ use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::NodeId;
 use scrap_schema::image::{Digest, PinnedImage};
 use scrap_schema::node::RuntimeKind;
+use scrap_schema::spec::Ingress;
 use scrap_schema::spec::app::{App, Incoming, Service};
-use scrap_schema::spec::{Ingress, Workload};
 use scrap_schema::time::Timestamp;
 
 use super::*;
-use crate::fixture::{TestCluster, WEB, snapshot};
+use crate::fixture::{TestCluster, WEB, application, set_workload, snapshot};
 use crate::placement::{PlacementPurpose, PlacementRequest, place, stores_only};
 use crate::state::cluster::{BackupSource, EarlierPeriod};
 use crate::state::rules::has_closed_ports;
@@ -29,13 +29,13 @@ fn cluster() -> TestCluster {
         (facts.runtimes, facts.arch) = ([RuntimeKind::Lxc].into(), "x86_64".to_owned());
     }
     let spec = &mut world.cluster.grains.get_mut(&WEB).unwrap().spec;
-    spec.workload = Workload::Application(app(1));
+    set_workload(spec, application(app(1)));
     world
 }
 
 fn request(world: &TestCluster, tag: u64) -> Command {
-    let Grain { labels, annotations, spec, .. } = world.grain_state(WEB).clone();
-    let spec = GrainSpec { workload: Workload::Application(app(tag)), ..spec };
+    let Grain { labels, annotations, mut spec, .. } = world.grain_state(WEB).clone();
+    *spec.app_mut().unwrap() = app(tag);
     Command::UpdateGrain { grain: WEB, if_index: None, labels, annotations, spec }
 }
 
@@ -128,7 +128,7 @@ fn waiting_for_data() -> TestCluster {
     let (mut world, (paths, size, docker_host)) = (cluster(), Default::default());
     let incoming = Some(Incoming { paths, size, since: Timestamp(0), docker_host });
     world.cluster.grains.get_mut(&WEB).unwrap().spec.workload =
-        Workload::Application(App { incoming, ..app(1) });
+        application(App { incoming, ..app(1) });
     world
 }
 
@@ -192,15 +192,16 @@ fn updates_keep_a_limited_number_of_snapshots_and_versions() {
 #[test]
 fn rules_of_other_ports_go_with_their_version() {
     let mut spec = cluster().grain_state(WEB).spec.clone();
-    spec.network = Some(serde_json::from_value(serde_json::json!({"name": "lan"})).unwrap());
+    spec.program_mut().unwrap().network =
+        Some(serde_json::from_value(serde_json::json!({"name": "lan"})).unwrap());
     let rule =
         |port: u16| serde_json::from_value::<Ingress>(serde_json::json!({"port": port})).unwrap();
     let mut version = Version { ingress: vec![rule(80)], ..Version::of(&spec).unwrap() };
-    spec.ingress = vec![rule(22)];
-    assert_eq!(version.applied_to(spec.clone()).ingress, [rule(22)]);
+    spec.program_mut().unwrap().ingress = vec![rule(22)];
+    assert_eq!(version.applied_to(spec.clone()).program().ingress, [rule(22)]);
     let ports = serde_json::from_value(serde_json::json!([{"port": 80, "target": 80}])).unwrap();
     version.services.get_mut("web").unwrap().ports = ports;
-    assert_eq!(version.applied_to(spec).ingress, [rule(80)]);
+    assert_eq!(version.applied_to(spec).program().ingress, [rule(80)]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ impl GrainForecast {
         let Some(grain) = after.grains.get(&before.id) else { return };
         let nodes = input.cluster.owner_of(before).zip(after.owner_of(grain));
         if nodes.is_some_and(|(old, new)| are_apart(old, new)) {
-            self.notes.extend(match (&grain.spec.tunnel, &grain.spec.proxy) {
+            self.notes.extend(match (&grain.program().tunnel, &grain.program().proxy) {
                 (Some(tunnel), _) => {
                     Some(format!("it stays public in the other house, through its tunnel to {}", tunnel.endpoint.host()))
                 }

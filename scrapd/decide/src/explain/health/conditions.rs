@@ -279,7 +279,7 @@ fn healthy(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult {
         Some(run) if !run.up || run.unstable => {
             unmet(Reason::ProgramEnded, unhealthy_reason(input, grain))
         }
-        Some(run) => match (run.healthy, &grain.spec.health) {
+        Some(run) => match (run.healthy, &grain.program().health) {
             (Some(true), Some(_)) => met(Reason::CheckPassed, "its health check passes"),
             (Some(false), _) => unmet(Reason::CheckFailed, unhealthy_reason(input, grain)),
             (None, Some(_)) if grain.health_error.is_some() => {

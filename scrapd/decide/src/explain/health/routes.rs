@@ -102,7 +102,7 @@ fn problems(
 /// Returns one reason for each problem, with all names that have it.
 pub(super) fn reasons(input: &ViewInput<'_>) -> Vec<Finding> {
     let Some(proxy) = proxy(input.cluster) else { return Vec::new() };
-    if !proxy.0.spec.running && routes(input.cluster).next().is_some() {
+    if !proxy.0.spec.program().running && routes(input.cluster).next().is_some() {
         let text =
             format!("no host name answers, because the proxy is stopped (grain {})", proxy.0.name);
         return vec![about_grain(FindingCode::ProxyStopped, proxy.0, text)];

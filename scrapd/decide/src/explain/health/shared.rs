@@ -30,7 +30,7 @@ pub fn device_views(cluster: &Cluster, grain: &Grain) -> Vec<GrainDeviceView> {
             problem,
         }
     };
-    grain.spec.devices.iter().map(view).collect()
+    grain.program().devices.iter().map(view).collect()
 }
 
 /// Returns the devices of a node, each with the grains that have it.
@@ -47,7 +47,9 @@ pub fn node_device_views(cluster: &Cluster, node: &Node) -> Vec<NodeDeviceView> 
 
 /// Describes a running grain whose required device is gone.
 pub(super) fn missing_device(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
-    input.run_report(grain).filter(|_| grain.should_run() && !grain.spec.devices.is_empty())?;
+    input
+        .run_report(grain)
+        .filter(|_| grain.should_run() && !grain.program().devices.is_empty())?;
     let mut required = device_views(input.cluster, grain).into_iter().filter(|it| !it.optional);
     let problem = required.find_map(|it| it.problem)?;
     let text = format!("grain {} runs without a device: {problem}; plug it in again", grain.name);
@@ -88,7 +90,8 @@ pub(super) fn apply_notes(
 ) -> Vec<String> {
     let GrainDefinition { name, spec, .. } = definition;
     let mut notes = Vec::new();
-    for source in spec.devices.iter().map(|it| &it.source).filter(|it| !it.is_portable()) {
+    for source in spec.program().devices.iter().map(|it| &it.source).filter(|it| !it.is_portable())
+    {
         let mut known = before.nodes.values().flat_map(|node| &node.offer.devices);
         let better = known.find(|it| it.matches(source) && it.usb.is_some());
         notes.extend(better.map(|it| format!(
@@ -148,7 +151,7 @@ fn sync_notes(before: &Cluster, items: &[ApplyItem], grain: &GrainDefinition) ->
 /// States that some work on a grain does not change its volumes. `work` is the subject of the sentence.
 #[must_use]
 pub fn unchanged_volumes(spec: &GrainSpec, work: &str) -> Option<String> {
-    let names: Vec<&str> = spec.volumes.iter().map(VolumeMount::source).collect();
+    let names: Vec<&str> = spec.program().volumes.iter().map(VolumeMount::source).collect();
     (!names.is_empty())
         .then(|| format!("{work} does not change the shared files in {}", names.join(", ")))
 }

@@ -93,7 +93,7 @@ fn report_from_before_the_start_is_ignored() {
 fn stopped_grain_that_was_killed_is_described() {
     let mut world = Fixture::with_web();
     let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
-    (web.spec.running, web.started) = (false, None);
+    (web.program_mut().running, web.started) = (false, None);
     for killed in [false, true] {
         world.report_owner(GrainReport { run: None, killed, ..running() });
         let (state, conditions) = world.web();
@@ -365,7 +365,7 @@ fn two_nodes_are_healthy_with_a_notice_about_failover() {
     let without_notice: [(&str, Change); 4] = [
         ("no leader is known", |world| world.raft.leader = None),
         ("the grain is stopped", |world| {
-            world.state.cluster.grains.get_mut(&WEB).unwrap().spec.running = false;
+            world.state.cluster.grains.get_mut(&WEB).unwrap().spec.set_running(false);
         }),
         ("the policy is `manual`", |world| {
             let policies = world.state.cluster.policies.values_mut();

@@ -23,7 +23,7 @@ const CLOCK_BEHIND_MIN: Span = Span::from_secs(15);
 /// Returns the tunnel of a grain.
 #[must_use]
 pub fn tunnel_view(input: &ViewInput<'_>, grain: &Grain) -> Option<TunnelView> {
-    let tunnel = grain.spec.tunnel.as_ref()?;
+    let tunnel = grain.program().tunnel.as_ref()?;
     if is_trial(input.cluster) {
         let problem = "the original of this cluster may use it; switch that off, and repeat `scrapd recover --from`";
         return Some(TunnelView { state: TunnelState::Off, problem: Some(problem.to_owned()) });
@@ -124,8 +124,13 @@ pub(super) fn apply_notes(
     items: &[ApplyItem],
     GrainDefinition { name, spec, .. }: &GrainDefinition,
 ) -> Vec<String> {
-    let old = before.grain_named(name).map(|it| (&it.spec.tunnel, &it.spec.network));
-    let Some(tunnel) = spec.tunnel.as_ref().filter(|_| old != Some((&spec.tunnel, &spec.network)))
+    let old =
+        before.grain_named(name).map(|it| (&it.spec.program().tunnel, &it.spec.program().network));
+    let Some(tunnel) = spec
+        .program()
+        .tunnel
+        .as_ref()
+        .filter(|_| old != Some((&spec.program().tunnel, &spec.program().network)))
     else {
         return Vec::new();
     };

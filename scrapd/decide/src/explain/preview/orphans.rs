@@ -168,7 +168,7 @@ pub fn fork(view: PlannerInput<'_>, orphan: &Orphan, definition: &GrainDefinitio
         "create grain {name} on node {at} with the state of {}",
         orphan.written_until()
     ));
-    if definition.spec.running {
+    if definition.spec.program().running {
         preview.steps.push(format!("start it on node {at}"));
     }
     preview.steps.push("keep the orphan".to_owned());

@@ -145,7 +145,7 @@ fn freshest_copy(
 /// is the way from a copy that is only stored to a node that can run the grain.
 fn takes_stopped_grain(view: PlannerInput<'_>, grain: &Grain, node: NodeId, loads: &Loads) -> bool {
     let wanted = PlacementRequest::of(grain, PlacementPurpose::Copy);
-    !grain.spec.running
+    !grain.program().running
         && view.cluster.nodes.get(&node).is_some_and(|node| node.role == NodeRole::Data)
         && !can_run(view.cluster, grain, node)
         && loads.rank_among(view.cluster, wanted, [node].into_iter()).best().is_some()

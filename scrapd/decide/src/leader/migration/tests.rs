@@ -67,7 +67,7 @@ fn requested_failover_works_if_the_new_owner_is_lost() {
     for work in [Work::Migrate { grain: WEB, to: None }, Work::Drain { node: NodeId(1) }] {
         let (mut world, operation) = starting_on_target(work.clone());
         let grain = world.cluster.grains.get_mut(&WEB).unwrap();
-        grain.spec.running = false;
+        grain.spec.set_running(false);
         world.fence(2);
         world.report(1, [(WEB, copy("1.9#"))].into());
         let plan = round(&mut world);
@@ -335,7 +335,7 @@ fn migration_of_missing_data_is_refused() {
     ] {
         let mut world = TestCluster::web(&[2]);
         let grain = world.cluster.grains.get_mut(&WEB).unwrap();
-        (grain.has_dataset, grain.spec.running) = (true, running);
+        (grain.has_dataset, grain.program_mut().running) = (true, running);
         let is_drain = matches!(work, Work::Drain { .. });
         world.begin(work);
         let mut without_data = world.clone();

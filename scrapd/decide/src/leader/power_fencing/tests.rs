@@ -108,7 +108,7 @@ fn power_is_not_cut_while_most_nodes_are_unresponsive() {
 #[test]
 fn power_is_not_cut_without_benefit() {
     let mut world = silent();
-    world.cluster.grains.get_mut(&WEB).unwrap().spec.running = false;
+    world.cluster.grains.get_mut(&WEB).unwrap().spec.set_running(false);
     assert!(!cut(&mut world), "the grain should not run");
     let mut world = silent();
     world.report(2, Default::default());

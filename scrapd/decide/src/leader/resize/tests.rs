@@ -3,13 +3,13 @@
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId};
 use scrap_schema::node::{GrainReport, PoolFacts, RunReport};
+use scrap_schema::spec::Resources;
 use scrap_schema::spec::app::App;
-use scrap_schema::spec::{Resources, Workload};
 use scrap_schema::unit::{Bytes, MilliCpu};
 
 use crate::apply::apply;
 use crate::facts::observed::SizePart;
-use crate::fixture::{TestCluster, WEB, data};
+use crate::fixture::{TestCluster, WEB, application, data, set_workload};
 use crate::leader::plan::{ClusterPlan, PlannerInput};
 use crate::placement::loads;
 
@@ -31,7 +31,7 @@ fn world() -> TestCluster {
 
 fn make_auto(world: &mut TestCluster, grain: GrainId) {
     let spec = &mut world.cluster.grains.get_mut(&grain).unwrap().spec;
-    spec.workload = Workload::Application(App::default());
+    set_workload(spec, application(App::default()));
     let (cpu, memory, disk) = Default::default();
     spec.resources = Resources { cpu, memory, disk, ..Resources::default() };
 }

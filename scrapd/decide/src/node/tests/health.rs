@@ -7,7 +7,7 @@ use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::Span;
 
 use super::{HostFacts, RunFacts, TestCluster, head, host, orders, running};
-use crate::fixture::{WEB, system_of};
+use crate::fixture::{WEB, set_workload, system_of};
 use crate::node::{ActionLock, HostAction, plan_node};
 
 const SERVICE: &str = "db";
@@ -21,7 +21,7 @@ fn failing() -> (TestCluster, HostFacts) {
     let tcp = TcpCheck { port: 80, restart: Some(SERVICE.to_owned()) };
     let health = Health::of(Check { tcp: Some(tcp), ..Check::default() });
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.health = Some(Health { grace: Span::ZERO, ..health });
+    web.program_mut().health = Some(Health { grace: Span::ZERO, ..health });
     let mut facts = host(&world, 1_000);
     facts.data.insert(WEB, head("1.1", 1));
     let run = RunFacts {
@@ -139,7 +139,7 @@ fn grace_period_begins_again_when_a_service_has_been_restarted() {
 fn limits_of_an_unhealthy_container_change() {
     let (mut world, facts) = failing();
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.workload = system_of("debian-13");
+    set_workload(&mut web.spec, system_of("debian-13"));
     assert_eq!(orders(&world, 1, &facts), [RESTART_SERVICE, "change the limits of web", REPORT]);
 }
 
@@ -178,7 +178,7 @@ fn grain_in_maintenance_counts_as_started_after_its_grace_period() {
     let (mut world, mut facts) = failing();
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
     web.started = None;
-    web.spec.health.as_mut().unwrap().grace = Span::from_secs(5);
+    web.program_mut().health.as_mut().unwrap().grace = Span::from_secs(5);
     let mut is_reported = |world: &TestCluster, waited| {
         let run = facts.runs.get_mut(&WEB).unwrap();
         (run.ready, run.since) = (None, BootTime(world.now.boot.0 - waited));

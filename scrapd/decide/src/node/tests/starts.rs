@@ -102,7 +102,7 @@ fn requested_start_does_not_wait_for_the_pause_of_an_unhealthy_grain() {
 fn failed_health_checks_from_before_the_request_do_not_end_the_start() {
     let (mut world, mut facts, [before, requested]) = start_requested();
     let health = serde_json::json!({"tcp": {"port": 80}, "grace": "1s"});
-    world.cluster.grains.get_mut(&WEB).unwrap().spec.health =
+    world.cluster.grains.get_mut(&WEB).unwrap().program_mut().health =
         serde_json::from_value(health).unwrap();
     for (start_index, fails) in [(before, false), (requested, true)] {
         let (start_index, healthy, failing) = (Some(start_index), Some(false), 3);
@@ -175,7 +175,7 @@ fn start_fails_when_the_grain_is_unhealthy() {
     let (mut world, mut facts) = restarted();
     let health = serde_json::json!({"tcp": {"port": 80}, "grace": "10s"});
     let web = world.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.health = serde_json::from_value(health).unwrap();
+    web.program_mut().health = serde_json::from_value(health).unwrap();
     let generation = web.generation;
     for (waited, checked, fails) in
         [(9_999, generation, false), (10_000, generation, true), (10_000, generation - 1, false)]

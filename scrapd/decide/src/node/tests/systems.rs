@@ -9,7 +9,7 @@ use scrap_schema::time::{BootTime, Timestamp};
 use scrap_schema::unit::{Bytes, MilliCpu, Span};
 
 use super::{CopyFacts, HostFacts, RunFacts, TestCluster, head, host, orders, running};
-use crate::fixture::{WEB, snapshot, system_of};
+use crate::fixture::{WEB, set_workload, snapshot, system_of};
 use crate::leader::lease::Lease;
 use crate::node::network::grain_interfaces;
 use crate::node::{ActionFailure, ActionLock, DataFacts, DatasetRole, copy_of};
@@ -203,7 +203,7 @@ fn limits_of_a_container_change_while_it_runs() {
     facts.data.insert(WEB, head("1.1", 1));
     facts.runs.insert(WEB, running(1, true));
     assert_eq!(orders(&world, 1, &facts), [""; 0], "the defaults do not limit a program");
-    grain(&mut world).spec.workload = system_of("debian-13");
+    set_workload(&mut grain(&mut world).spec, system_of("debian-13"));
     let change = ["change the limits of web"];
     assert_eq!(orders(&world, 1, &facts), change, "the limits of a found container are unknown");
     let limits = world.grain_state(WEB).spec.limits();
@@ -218,7 +218,7 @@ fn limits_of_a_container_change_while_it_runs() {
 #[test]
 fn container_keeps_whole_processors_until_it_answers_or_for_three_seconds() {
     let mut world = TestCluster::web(&[]);
-    grain(&mut world).spec.workload = system_of("debian-13");
+    set_workload(&mut grain(&mut world).spec, system_of("debian-13"));
     grain(&mut world).spec.resources.cpu = MilliCpu(1100);
     let exact = world.grain_state(WEB).spec.limits().unwrap();
     let whole = Limits { cpu: MilliCpu(2000), ..exact };
@@ -265,13 +265,14 @@ fn start_waits_for_a_change_of_limits_but_a_stop_does_not() {
     facts.busy.insert(ActionLock::Limits(WEB));
     assert_eq!(orders(&world, 1, &facts), [""; 0]);
     facts.runs.insert(WEB, running(1, true));
-    grain(&mut world).spec.running = false;
+    grain(&mut world).spec.set_running(false);
     assert_eq!(orders(&world, 1, &facts), ["stop web: it should not run"]);
 }
 
 fn health(world: &mut TestCluster, grace: u64) {
     let check = Check { tcp: Some(TcpCheck { port: 80, restart: None }), ..Check::default() };
-    grain(world).spec.health = Some(Health { grace: Span::from_ms(grace), ..Health::of(check) });
+    grain(world).program_mut().health =
+        Some(Health { grace: Span::from_ms(grace), ..Health::of(check) });
 }
 
 /// Returns what n1 does with a run that began ten seconds ago.
@@ -357,7 +358,7 @@ fn recovered_health_is_reported_once() {
 fn on_a_network() -> TestCluster {
     let mut world = TestCluster::web(&[2]);
     let web = grain(&mut world);
-    web.spec.network = Some(GrainNetwork::named("lan".parse().unwrap()));
+    web.program_mut().network = Some(GrainNetwork::named("lan".parse().unwrap()));
     (web.mac, web.address) = (Some([2, 0, 0, 0, 0, 1]), Some("10.0.0.9".parse().unwrap()));
     world
 }
@@ -411,12 +412,12 @@ fn stopped_migrating_grain_has_its_interface_on_the_target() {
             .map(|node| node.to_string())
             .collect();
         assert_eq!(found, places, "{stage:?}");
-        grain(&mut world).spec.running = false;
+        grain(&mut world).spec.set_running(false);
         assert!(
             !(1..=3).any(|node| context(&world, &facts, node)),
             "{stage:?}: a stopped grain has an interface"
         );
-        grain(&mut world).spec.running = true;
+        grain(&mut world).spec.set_running(true);
         facts.lease = Lease::default();
         assert!(
             !(1..=3).any(|node| context(&world, &facts, node)),

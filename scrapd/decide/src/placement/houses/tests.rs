@@ -32,10 +32,9 @@ fn add(world: &mut TestCluster, id: u8, name: &str, (owner, copies): (u64, &[u64
     world.grain(grain, name, owner, copies);
     let grain = world.cluster.grains.get_mut(&grain).unwrap();
     let rules: scrap_schema::spec::GrainSpec = serde_json::from_value(rules).unwrap();
-    (grain.spec.ingress, grain.spec.egress, grain.spec.tunnel) =
-        (rules.ingress, rules.egress, rules.tunnel);
-    grain.spec.network = Some(GrainNetwork::named("lan".parse().unwrap()));
-    grain.spec.proxy = (name == "proxy").then(ProxySpec::default);
+    *grain.program_mut() = rules.program().clone();
+    grain.program_mut().network = Some(GrainNetwork::named("lan".parse().unwrap()));
+    grain.program_mut().proxy = (name == "proxy").then(ProxySpec::default);
     grain.address = Some([10, 0, 0, id].into());
 }
 
@@ -143,7 +142,7 @@ fn grains_that_name_each_other_follow_the_proxy_or_the_oldest() {
     add(&mut world, 3, "dns", (3, &[]), json!({"ingress": [{"port": 53}]}));
     add(&mut world, 4, "scanner", (3, &[]), json!({"egress": [{"to": "10.0.0.0/24"}]}));
     add(&mut world, 5, "resolver", (1, &[]), json!({"egress": [{"to": "10.0.0.3"}]}));
-    world.cluster.grains.get_mut(&SITE).unwrap().spec.egress =
+    world.cluster.grains.get_mut(&SITE).unwrap().program_mut().egress =
         serde_json::from_value(json!([{"to": "any"}])).unwrap();
     let anchors: Vec<_> =
         Anchors::of(&world.cluster).of.iter().map(|(grain, anchor)| (grain.0, anchor.0)).collect();

@@ -8,7 +8,7 @@ use scrap_schema::id::{Epoch, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::is_default;
 use scrap_schema::node::ChildDatasets;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
-use scrap_schema::spec::{Amounts, ChildVolume, GrainNetwork, GrainSpec, Labels};
+use scrap_schema::spec::{Amounts, ChildVolume, GrainNetwork, GrainSpec, Labels, Program};
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 use serde::{Deserialize, Serialize};
@@ -233,11 +233,17 @@ impl Grain {
         self.health_error.as_ref()?.restarted.as_ref()
     }
 
+    /// See [`GrainSpec::program`].
+    #[must_use]
+    pub fn program(&self) -> &Program {
+        self.spec.program()
+    }
+
     /// Returns the network addresses of the grain, if its spec has a network.
     #[must_use]
     pub fn attachment(&self) -> Option<GrainAddresses> {
-        self.spec.network.as_ref()?;
-        let second = self.spec.second_network.as_ref().map(|_| self.second_addresses);
+        self.program().network.as_ref()?;
+        let second = self.program().second_network.as_ref().map(|_| self.second_addresses);
         Some(GrainAddresses {
             mac: self.mac?,
             v4: self.address,
@@ -261,9 +267,9 @@ impl Grain {
     #[must_use]
     pub fn addresses_in(&self, network: &Name) -> AddressPair {
         let is_this = |other: Option<&GrainNetwork>| other.is_some_and(|it| it.name == *network);
-        if is_this(self.spec.network.as_ref()) {
+        if is_this(self.program().network.as_ref()) {
             self.first_addresses()
-        } else if is_this(self.spec.second_network.as_ref()) {
+        } else if is_this(self.program().second_network.as_ref()) {
             self.second_addresses
         } else {
             AddressPair::default()
@@ -315,7 +321,7 @@ impl Grain {
     /// Returns whether its users want the grain to run.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
-        self.spec.running && self.trashed_until.is_none()
+        self.program().running && self.trashed_until.is_none()
     }
 
     /// Returns the nodes that have to receive copies: the standbys and the target of a migration.

@@ -114,7 +114,7 @@ fn kept_mac_address_follows_from_the_address() {
     let mut world = world(&[]);
     let mut command = create(9, json!({}));
     if let Command::CreateGrain { definition, .. } = &mut command {
-        definition.spec.network.as_mut().unwrap().keep_mac = Some(true);
+        definition.spec.program_mut().unwrap().network.as_mut().unwrap().keep_mac = Some(true);
     }
     world.apply_ok(command);
     assert_eq!(world.grain_state(GrainId(9)).mac, Some([2, 0x5c, 10, 0, 0, 9]));
@@ -140,7 +140,7 @@ fn port_of_a_vps_belongs_to_one_grain_outside_the_trash() {
     });
     world.apply_ok(create(5, tunnel("vps.org", json!(25))));
     world.apply_ok(Command::UndeleteGrain { grain: GrainId(2) });
-    assert_eq!(world.grain_state(GrainId(2)).spec.tunnel, None);
+    assert_eq!(world.grain_state(GrainId(2)).spec.program().tunnel, None);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn tunnel_has_no_open_ports_on_trial_and_does_not_exist_in_a_rehearsal() {
     let mut world = world(&[json!({"tunnel": {"endpoint": "vps.org", "ports": [25]}})]);
     let mut grain = world.grain_state(GrainId(2)).clone();
     assert!(active_tunnel(&world.cluster, &grain).is_some() && open_ports(&grain).len() == 1);
-    assert_eq!(crate::state::rules::isolated(grain.spec.clone()).tunnel, None);
+    assert_eq!(crate::state::rules::isolated(grain.spec.clone()).program().tunnel, None);
     grain.app.present.on_trial = true;
     assert_eq!(open_ports(&grain), []);
     let (cluster, relation) =

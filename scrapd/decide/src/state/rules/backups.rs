@@ -132,27 +132,21 @@ pub fn may_open_target(cluster: &Cluster, node: NodeId, name: &Name) -> bool {
 #[must_use]
 pub fn isolated(mut spec: GrainSpec) -> GrainSpec {
     match &mut spec.workload {
-        Workload::Application(app) => {
+        Workload::Process { program, .. } => program.running = false,
+        Workload::System { .. } => {}
+        Workload::Application { app, .. } => {
             let mounts = app.services.values_mut().flat_map(|it| &mut it.mounts);
             for mount in mounts.filter(|it| it.kind == MountKind::Shared) {
                 (mount.kind, mount.source) = (MountKind::Tmpfs, String::new());
             }
         }
         Workload::Volume { pool, adopt } => (*pool, *adopt) = (None, None),
-        Workload::Process { .. } | Workload::System { .. } => {}
     }
-    let running = spec.running && spec.is_isolated();
-    GrainSpec {
-        network: None,
-        second_network: None,
-        ingress: Vec::new(),
-        proxy: None,
-        tunnel: None,
-        volumes: Vec::new(),
-        devices: Vec::new(),
-        running,
-        ..spec
+    if let Some(it) = spec.program_mut() {
+        (it.network, it.second_network, it.proxy, it.tunnel) = (None, None, None, None);
+        (it.ingress, it.volumes, it.devices) = (Vec::new(), Vec::new(), Vec::new());
     }
+    spec
 }
 
 /// Returns the node that has the dataset which a volume has adopted.

@@ -28,7 +28,7 @@ pub(crate) fn is_outage(cluster: &Cluster) -> bool {
 /// Returns the `stop.order` of the suspended grains that start next.
 pub(crate) fn next_order_to_resume(cluster: &Cluster) -> Option<i32> {
     let suspended = cluster.grains.values().filter(|grain| grain.suspended.is_some());
-    suspended.map(|grain| grain.spec.stop.order).max()
+    suspended.map(|grain| grain.program().stop.order).max()
 }
 
 /// Returns the longest time that these grains need to stop, one `stop.order` after the other.
@@ -36,7 +36,7 @@ pub(crate) fn next_order_to_resume(cluster: &Cluster) -> Option<i32> {
 pub fn stop_duration<'a>(grains: impl Iterator<Item = &'a Grain>) -> Span {
     let mut timeouts: BTreeMap<i32, Span> = BTreeMap::new();
     for grain in grains {
-        let longest = timeouts.entry(grain.spec.stop.order).or_insert(Span::ZERO);
+        let longest = timeouts.entry(grain.program().stop.order).or_insert(Span::ZERO);
         *longest = grain.spec.stop_timeout().max(*longest);
     }
     timeouts.into_values().fold(Span::ZERO, |sum, longest| sum + longest)

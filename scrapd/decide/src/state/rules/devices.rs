@@ -28,7 +28,7 @@ impl<'a> NodeDevices<'a> {
     #[must_use]
     pub fn holders(self, device: &NodeDevice) -> Vec<&'a Grain> {
         let requests = |grain: &&Grain| {
-            grain.spec.devices.iter().any(|it| device.matches(&it.source))
+            grain.program().devices.iter().any(|it| device.matches(&it.source))
                 && grain.owner == Some(self.node)
                 && (grain.is_wanted() || grain.started.is_some())
                 && device.refused.is_none()
@@ -73,10 +73,10 @@ impl<'a> NodeDevices<'a> {
 
     /// Returns the first device or directory that a grain requires and does not get here, as a predicate for the node.
     pub(crate) fn lacks(self, grain: Option<&Grain>, spec: &GrainSpec) -> Option<String> {
-        let mut required = spec.devices.iter().filter(|it| !it.optional);
+        let mut required = spec.program().devices.iter().filter(|it| !it.optional);
         let directory = spec.directories().find(|name| !self.offer.directories.contains(name));
         let is_mapped = spec.is_isolated()
-            && spec.volumes.iter().any(|it| it.name.is_some() && it.needs_idmap());
+            && spec.program().volumes.iter().any(|it| it.name.is_some() && it.needs_idmap());
         (required.find_map(|wanted| self.find(grain, wanted).err()))
             .or_else(|| directory.map(|name| format!("lacks directory {name}")))
             .or_else(|| self.offer.lacks_idmap.clone().filter(|_| is_mapped))
@@ -138,7 +138,7 @@ pub(crate) fn offer_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
             .filter_map(|it| NodeDevices::of(cluster, it))
             .any(|it| it.find(Some(grain), wanted).is_ok())
     };
-    if let Some(wanted) = grain.spec.devices.iter().find(|it| !it.optional && !has(it)) {
+    if let Some(wanted) = grain.program().devices.iter().find(|it| !it.optional && !has(it)) {
         let source = &wanted.source;
         return Some(format!(
             "plug {source} into a node, or stop the grain that has it; `scrapctl node devices` lists the devices, and their names that hold on every node"

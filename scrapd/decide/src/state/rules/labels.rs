@@ -40,7 +40,7 @@ pub(crate) fn shared_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
         let to = others.into_iter().find(|it| lacks_offer(cluster, grain, it.id).is_none());
         let cannot_write =
             cluster.owner_of(volume).is_some_and(|it| it.offer.lacks_idmap.is_some())
-                && grain.spec.volumes.iter().any(|it| it.needs_idmap());
+                && grain.program().volumes.iter().any(|it| it.needs_idmap());
         let read_only =
             if cannot_write { ", for example with a read-only mount without `user`" } else { "" };
         let name = &volume.name;

@@ -1,7 +1,7 @@
 //! Determines which changes of a grain's spec need a restart, and which apply while the grain runs.
 
 use scrap_schema::feature::Feature;
-use scrap_schema::spec::{GrainSpec, ProxySpec, Resources, Workload};
+use scrap_schema::spec::{GrainSpec, Program, ProxySpec, Resources, Workload};
 
 use crate::state::cluster::{Cluster, Grain};
 
@@ -14,19 +14,18 @@ pub(crate) fn changes_needing_restart(
 ) -> Vec<&'static str> {
     // Without data the grain has not been started. If it has data and has not answered yet, it may have been started
     // with the old settings.
-    let will_run = new.running && grain.trashed_until.is_none();
+    let will_run = new.program().running && grain.trashed_until.is_none();
     if grain.started.is_none() && !(grain.has_dataset && will_run) {
         return Vec::new();
     }
-    let old = &grain.spec;
+    let (old, program) = (&grain.spec, grain.program());
     // All fields are listed, so that a new one needs a decision here.
-    let GrainSpec {
-        workload,
+    let GrainSpec { workload, resources, policy: _, placement: _ } = new;
+    let Program {
         env,
         secrets,
         network,
         second_network,
-        resources,
         proxy,
         tunnel,
         volumes,
@@ -34,17 +33,14 @@ pub(crate) fn changes_needing_restart(
         ingress: _,
         egress: _,
         health: _,
-        policy: _,
-        placement: _,
         stop: _,
         backup: _,
         running: _,
-    } = new;
+    } = new.program();
     let (app, command): (_, &[String]) = match workload {
-        Workload::Process { command } | Workload::System { template: _, command } => {
-            (None, command)
-        }
-        Workload::Application(app) => (Some(app), &[]),
+        Workload::Process { command, program: _ }
+        | Workload::System { template: _, command, program: _ } => (None, command),
+        Workload::Application { app, program: _ } => (Some(app), &[]),
         Workload::Volume { pool: _, adopt: _ } => (None, &[]),
     };
     let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
@@ -55,15 +51,15 @@ pub(crate) fn changes_needing_restart(
     let changes = [
         ("/spec/app", old.app() != app),
         ("/spec/command", old.command() != command),
-        ("/spec/env", old.env != *env),
-        ("/spec/secrets", old.secrets != *secrets),
-        ("/spec/volumes", old.volumes != *volumes),
-        ("/spec/devices", old.devices != *devices),
-        ("/spec/network", old.network != *network),
-        ("/spec/secondNetwork", old.second_network != *second_network),
-        ("/spec/proxy/acme", acme(&old.proxy) != acme(proxy)),
+        ("/spec/env", program.env != *env),
+        ("/spec/secrets", program.secrets != *secrets),
+        ("/spec/volumes", program.volumes != *volumes),
+        ("/spec/devices", program.devices != *devices),
+        ("/spec/network", program.network != *network),
+        ("/spec/secondNetwork", program.second_network != *second_network),
+        ("/spec/proxy/acme", acme(&program.proxy) != acme(proxy)),
         // A tunnel ends only with its container, so that none can remain while the daemon is down.
-        ("/spec/tunnel", old.tunnel.is_some() && tunnel.is_none()),
+        ("/spec/tunnel", program.tunnel.is_some() && tunnel.is_none()),
         ("/spec/resources/cpu", has_fixed_limits && old.resources.cpu != *cpu),
         ("/spec/resources/memory", has_fixed_limits && old.resources.memory != *memory),
         ("/spec/resources/pids", has_fixed_limits && old.pids() != new.pids()),

@@ -24,7 +24,7 @@ pub(super) fn add(
     metrics.gauge("scrap_volume_size_bytes", "Limit of the volume, if it has one", size);
     let users = of_volumes(|it| it.status.used_by.len().try_into().ok());
     metrics.gauge("scrap_volume_grains", "Number of grains that mount the volume", users);
-    let present = grains.iter().filter(|it| it.spec.running).flat_map(|grain| {
+    let present = grains.iter().filter(|it| it.spec.program().running).flat_map(|grain| {
         grain.status.devices.iter().map(|it| {
             let (source, optional) = (it.source.to_string(), it.optional.to_string());
             let labels = [

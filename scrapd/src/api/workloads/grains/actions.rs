@@ -21,7 +21,7 @@ use super::{child_datasets, grain_definition};
 use crate::api::data::snapshots;
 use crate::api::openapi::PlannedOrStarted;
 use crate::api::request::changes::OperationRequest;
-use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::{Api, find_grain, fresh_operation, new_id};
 use crate::api::view::{self, ViewInput};
@@ -311,9 +311,9 @@ pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationReques
     };
     let mut spec =
         snapshot.as_ref().map_or_else(|| source.spec.clone(), |it| source.spec_for(&it.name));
-    spec.change_env(body.env);
+    spec.change_env(body.env).map_err(|fault| bad_manifest(vec![fault]))?;
     spec.resources.ids = body.ids.or(spec.resources.ids);
-    spec.running = body.running && !spec.is_volume();
+    spec.set_running(body.running);
     clear_addresses(&mut spec);
     if body.isolated {
         spec = scrap_decide::state::rules::isolated(spec);
@@ -327,7 +327,7 @@ pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationReques
         faults.push(FieldError::new("/ids", detail).with_hint(hint));
     }
     if !faults.is_empty() {
-        return Err(crate::api::request::error::bad_manifest(faults));
+        return Err(bad_manifest(faults));
     }
     let definition = GrainDefinition {
         name: body.name,
@@ -344,9 +344,10 @@ pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationReques
 /// proxy. The copy also has no devices, and cannot write to shared files.
 pub(crate) fn clear_addresses(spec: &mut GrainSpec) {
     spec.remove_hosts(|_| true);
-    (spec.proxy, spec.tunnel) = (None, None);
     spec.share_nothing_writable();
-    for network in [&mut spec.network, &mut spec.second_network].into_iter().flatten() {
+    let Some(program) = spec.program_mut() else { return };
+    (program.proxy, program.tunnel) = (None, None);
+    for network in program.networks_mut() {
         (network.address, network.address6) = (None, None);
         // Two DHCP servers would assign the same addresses.
         network.discovery.remove(&Discovery::Dhcp);

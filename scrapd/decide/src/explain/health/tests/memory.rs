@@ -3,19 +3,19 @@
 use scrap_schema::api::{ApplyAction, ApplyResult};
 use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::id::{GrainId, OperationId};
-use scrap_schema::spec::{Labels, Workload};
+use scrap_schema::spec::Labels;
 use scrap_schema::unit::Bytes;
 
 use super::world::{Fixture, running};
 use crate::explain::health::apply_notes;
-use crate::fixture::{WEB, system_of};
+use crate::fixture::{WEB, process, set_workload, system_of};
 
 const WARNING: &str = "grain web uses 30.0 MiB of memory, more than its new limit of 20.0 MiB: after its next start, the \
                        kernel may kill it; to raise the limit: scrapctl edit grain web";
 
 #[test]
 fn grain_above_its_new_memory_limit_is_reported() {
-    let (container, process) = (system_of("debian"), Workload::Process { command: Vec::new() });
+    let (container, process) = (system_of("debian"), process("serve"));
     // The report is rounded up to 30 MiB. A program can only exceed a limit that its node could not apply.
     for (workload, has_error, limit, is_reported) in [
         (&container, false, 20 << 20, true),
@@ -29,7 +29,8 @@ fn grain_above_its_new_memory_limit_is_reported() {
         report.run.as_mut().unwrap().limits_error = has_error.then(|| "it uses more".to_owned());
         world.report_owner(report);
         let spec = &mut world.state.cluster.grains.get_mut(&WEB).unwrap().spec;
-        (spec.workload, spec.resources.memory) = (workload.clone(), Bytes(limit));
+        set_workload(spec, workload.clone());
+        spec.resources.memory = Bytes(limit);
         let expected: Vec<&str> = is_reported.then_some(WARNING).into_iter().collect();
         assert_eq!(world.reasons(), expected, "{workload:?} {has_error} {limit}");
     }

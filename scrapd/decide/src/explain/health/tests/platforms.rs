@@ -187,7 +187,7 @@ fn orphan_starts_only_on_a_node_that_can_run_it() {
     for (node, running, is_refused) in [(2, true, true), (2, false, false), (3, true, false)] {
         let mut cluster = mixed("fl", &[2, 3]).state.cluster;
         let web = cluster.grains.get_mut(&WEB).unwrap();
-        web.spec.running = running;
+        web.spec.set_running(running);
         let mut fork = text("blog");
         fork.spec = web.spec.clone();
         let (node, epoch) = (NodeId(node), Epoch(1));

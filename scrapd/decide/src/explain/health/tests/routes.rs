@@ -11,11 +11,13 @@ fn lasting_problems_of_a_name_are_reasons() {
     let mut world = Fixture::with_web();
     let host = "a.example.org".parse::<scrap_schema::spec::HostName>().unwrap();
     let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.ingress = vec![Ingress::route(80, host.clone())];
-    web.spec.network = Some(scrap_schema::spec::GrainNetwork::named("lan".parse().unwrap()));
+    web.program_mut().ingress = vec![Ingress::route(80, host.clone())];
+    web.program_mut().network =
+        Some(scrap_schema::spec::GrainNetwork::named("lan".parse().unwrap()));
     web.address = Some([10, 0, 0, 1].into());
     assert!(world.notices().concat().contains("the cluster has none"));
-    world.state.cluster.grains.get_mut(&WEB).unwrap().spec.proxy = Some(ProxySpec::default());
+    world.state.cluster.grains.get_mut(&WEB).unwrap().program_mut().proxy =
+        Some(ProxySpec::default());
     let now = world.state.now.wall;
     let ago = |seconds| now - Span::from_secs(seconds);
     let until = |end| json!({"expires": end, "issuer": "CA"});

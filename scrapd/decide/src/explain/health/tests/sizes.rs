@@ -2,12 +2,11 @@
 
 use scrap_schema::id::NodeId;
 use scrap_schema::node::{PoolFacts, RuntimeKind};
-use scrap_schema::spec::Workload;
 use scrap_schema::spec::app::App;
 use scrap_schema::unit::Bytes;
 
 use super::world::{Fixture, running};
-use crate::fixture::WEB;
+use crate::fixture::{WEB, application, set_workload};
 
 #[test]
 fn status_warns_before_an_application_cannot_grow() {
@@ -21,7 +20,7 @@ fn status_warns_before_an_application_cannot_grow() {
             node.facts.runtimes.insert(RuntimeKind::Lxc);
         }
         let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
-        web.spec.workload = Workload::Application(App::default());
+        set_workload(&mut web.spec, application(App::default()));
         (web.spec.resources.memory, web.spec.resources.disk) = Default::default();
         web.size.disk_limit = Bytes(10 << 30);
         let mut report = running();

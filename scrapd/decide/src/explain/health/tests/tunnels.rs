@@ -24,7 +24,7 @@ fn tunnel_that_is_down_is_a_reason_with_its_cause() {
     ] {
         let mut world = Fixture::with_web();
         let spec = serde_json::from_value(json!({"endpoint": "vps.org", "ports": [443]})).unwrap();
-        world.state.cluster.grains.get_mut(&WEB).unwrap().spec.tunnel = spec;
+        world.state.cluster.grains.get_mut(&WEB).unwrap().program_mut().tunnel = spec;
         let tunnel = Some(TunnelReport {
             state,
             address: "10.1.1.1:51820".parse().ok(),
@@ -46,8 +46,8 @@ fn tunnel_that_is_down_is_a_reason_with_its_cause() {
 fn endpoint_that_resolves_to_a_grain_is_named() {
     let mut world = Fixture::with_web();
     let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
-    web.spec.tunnel = serde_json::from_value(json!({"endpoint": "vps.org"})).unwrap();
-    web.spec.network = serde_json::from_value(json!({"name": "lan"})).unwrap();
+    web.program_mut().tunnel = serde_json::from_value(json!({"endpoint": "vps.org"})).unwrap();
+    web.program_mut().network = serde_json::from_value(json!({"name": "lan"})).unwrap();
     web.address = "10.1.1.1".parse().ok();
     let address = "10.1.1.1:51820".parse().ok();
     let tunnel = Some(TunnelReport { state: TunnelState::Silent, address, error: None });

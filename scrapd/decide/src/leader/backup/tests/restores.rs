@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{World, disks, name, policy, repository};
 use crate::apply::proposal_policy::require_platform;
 use crate::explain::preview::without_room;
-use crate::fixture::{WEB, add_template, snapshot, system_of, text};
+use crate::fixture::{WEB, add_template, set_workload, snapshot, system_of, text};
 use crate::leader::backup::{FoundData, newest_data};
 use crate::state::cluster::Task;
 use crate::state::rules::{awaited_backup, may_open_target};
@@ -26,7 +26,7 @@ fn use_linux_template(world: &mut World) {
     world.test.apply_ok(add_template(TemplateId(7), "debian"));
     for series in world.test.cluster.series.values_mut() {
         let spec = &mut std::sync::Arc::make_mut(series).record.definition.spec;
-        spec.workload = system_of("debian");
+        set_workload(spec, system_of("debian"));
     }
 }
 
@@ -147,7 +147,7 @@ fn restore_test_records_its_result_and_removes_its_copy() {
             panic!("no restore test")
         };
         let spec = &world.test.grain_state(copy).spec;
-        assert!(spec.network.is_none() && !spec.running);
+        assert!(spec.program().network.is_none() && !spec.program().running);
         assert_eq!(spec.resources.disk.0, 276 << 20);
         world.wait("7s");
         let summary = Summary::default();

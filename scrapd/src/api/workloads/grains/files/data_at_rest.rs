@@ -100,7 +100,7 @@ pub(super) async fn secret(
         let name = path.strip_prefix("/run/secrets/")?.parse().ok()?;
         (grain.spec.app().is_some()
             && grain.started.is_none()
-            && grain.spec.secrets.contains(&name))
+            && grain.program().secrets.contains(&name))
         .then_some(name)
     });
     let Some(name) = name else { return Ok(None) };

@@ -67,7 +67,7 @@ impl CopyProgram {
         let (on_host, is_app) = api.read(|cluster| {
             match cluster.grains.get(&grain).map(|grain| &grain.spec.workload) {
                 Some(Workload::Process { .. } | Workload::Volume { .. }) => (true, false),
-                Some(Workload::Application(_)) => (false, true),
+                Some(Workload::Application { .. }) => (false, true),
                 Some(Workload::System { .. }) | None => (false, false),
             }
         });
