@@ -199,8 +199,8 @@ fn confirm_off_route() -> GuardedRouter {
 fn leader_routes() -> OpenApiRouter<Api> {
     GuardedRouter { led: true, ..confirm_off_route() }
         .add(RequiredRole::All(Role::Integration), routes!(cluster::cluster))
-        .add(ADMIN, routes!(cluster::arm::disarm))
-        .add(ADMIN, routes!(cluster::arm::arm))
+        .add(ADMIN, routes!(cluster::arming::disarm))
+        .add(ADMIN, routes!(cluster::arming::arm))
         .add(ADMIN, routes!(cluster::timing::change_timing))
         .add(OPERATOR, routes!(cluster::git::get, cluster::git::put, cluster::git::delete))
         .add(VIEWER, routes!(cluster::quorum))

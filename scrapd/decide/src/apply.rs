@@ -10,7 +10,7 @@
 
 mod allocations;
 mod app_data;
-mod arm;
+mod arming;
 mod audit;
 mod backups;
 mod battery;
@@ -174,8 +174,8 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::GrantColdStartGrace { node, boot, renewed_until } => {
             power::grant_cold_start_grace(change, *node, *boot, *renewed_until)
         }
-        Command::Disarm { node, until, by } => arm::disarm(change, *node, *until, by),
-        Command::Arm { node, by } => arm::arm(change, *node, by.as_deref()),
+        Command::Disarm { node, until, by } => arming::disarm(change, *node, *until, by),
+        Command::Arm { node, by } => arming::arm(change, *node, by.as_deref()),
         Command::ChangeTiming { timing } => timing::begin(change, *timing),
         Command::FinishTimingChange { began } => timing::finish(change, *began),
         Command::ReportPower { node, supply, runtime, drain } => {

@@ -23,7 +23,7 @@ pub mod pace;
 pub(crate) mod plan;
 pub mod power_fencing;
 mod resize;
-mod update;
+mod update_progress;
 pub mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,20 +10,20 @@
 //!
 //! **Never:** follow orders of another node. There is no message for that.
 
-mod apps;
 mod at_rest;
 mod context;
 mod data;
 mod failed_start;
 mod gates;
+mod group_snapshots;
 mod health;
 mod holds;
 mod leave;
-mod moments;
 pub mod network;
 mod orphans;
 pub mod pace;
 mod prefetch;
+mod prepare_update;
 mod reports;
 mod rounds;
 mod run;
@@ -89,7 +89,7 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
         }
         data::decide(context, &mut actions);
         streams::decide(context, &mut actions);
-        apps::decide(context, &mut actions);
+        prepare_update::decide(context, &mut actions);
         run::postpone_stop_for_migration(context, &mut actions);
         if context.owns() {
             actions.extend(reports::unreported_fact(context).map(HostAction::report));
@@ -100,7 +100,7 @@ pub fn plan_node(me: NodeId, cluster: &Cluster, host: &HostFacts, now: Now) -> V
     actions.extend(orphans::decide(me, cluster, host));
     templates::decide(me, cluster, host, &mut actions);
     let mut actions = startable_actions(host, now, actions);
-    moments::add_snapshots(me, cluster, host, now, &mut actions);
+    group_snapshots::add_snapshots(me, cluster, host, now, &mut actions);
     actions
 }
 

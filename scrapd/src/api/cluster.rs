@@ -1,6 +1,6 @@
 //! `/v1`, `/v1/cluster` and `/v1/orphans`: describes this node, the health of the cluster, its voters and its orphans.
 
-pub(super) mod arm;
+pub(super) mod arming;
 pub(super) mod git;
 pub(super) mod health;
 pub(super) mod nodes;

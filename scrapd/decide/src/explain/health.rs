@@ -9,7 +9,7 @@
 //! **Never:** take part in a plan. The planners decide from the reports themselves.
 
 mod apply_notes;
-mod arm;
+mod arming;
 mod backups;
 mod battery;
 mod budget;
@@ -39,7 +39,7 @@ mod tunnels;
 mod zones;
 
 pub use apply_notes::apply_notes;
-pub use arm::{arming, disarmed, disarming, sorted_names};
+pub use arming::{arming, disarmed, disarming, sorted_names};
 pub use backups::{backup_series, backup_summary, grain_backups, target_status};
 pub use battery::shutdown_waits_for;
 pub use cluster::{ClusterStatus, cluster_status};

@@ -18,7 +18,7 @@ use scrap_schema::unit::Span;
 use crate::facts::observed::TimerKey;
 use crate::leader::orphans;
 use crate::leader::plan::{BlockedReason, ClusterPlan, Next, PlannerInput, Subject};
-use crate::leader::update::{self, unchecked};
+use crate::leader::update_progress::{self, unchecked};
 use crate::placement::{other_system, platform_hint};
 use crate::state::cluster::{DaemonVersion, EpochRejection, Grain, Stage};
 use crate::state::rules::{
@@ -68,7 +68,7 @@ pub(crate) fn finish(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
 fn end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> Next {
     let owner = view.cluster.owner_name(grain);
     if matches!(operation.work, Work::Update { .. }) {
-        return update::next(view, operation, grain)
+        return update_progress::next(view, operation, grain)
             .unwrap_or_else(|| Next::Waits(starting(view, grain)));
     }
     let begun = grain.stage != Stage::Stable;

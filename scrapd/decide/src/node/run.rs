@@ -5,10 +5,10 @@ use scrap_schema::command::RestartTarget;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Span;
 
-use super::apps::may_pause;
 use super::context::GrainContext;
 use super::failed_start::needs_new_attempt;
 use super::health::restart_target;
+use super::prepare_update::may_pause;
 use crate::facts::host::{ActionLock, HostAction, Pause, StopReason};
 use crate::mutant::{self, Mutant};
 use crate::placement::other_system;

@@ -10,7 +10,7 @@ use super::context::GrainContext;
 use super::holds::{
     MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, maintain_holds, prune, release,
 };
-use super::{moments, rounds};
+use super::{group_snapshots, rounds};
 use crate::facts::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::replication::{SendPlan, route};
 use crate::state::cluster::{Cluster, Grain, Stage};
@@ -220,7 +220,7 @@ fn increment(
     let grain = context.grain.id;
     actions.extend(hold_base(context, node, from));
     let snapshot = data.snapshots.iter().rfind(|it| it.guid == to);
-    if !snapshot.is_some_and(|it| moments::awaits_volume(context, node, it)) {
+    if !snapshot.is_some_and(|it| group_snapshots::awaits_volume(context, node, it)) {
         actions.push(HostAction::Send { grain, node, from: Some(from), to });
     }
 }

@@ -3,7 +3,7 @@
 use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::id::Name;
 
-use super::arm::sorted_names;
+use super::arming::sorted_names;
 use super::input::{ViewInput, is_stuck};
 use super::text::{about_cluster, about_node, count, names, subjects, with_end};
 use crate::leader::battery::{is_saved, stop_time};

@@ -15,7 +15,7 @@ use super::limits::memory_warning;
 use super::node::{host_problems, liveness, not_online};
 use super::quorum::quorum_warning;
 use super::text::{about_cluster, about_grain, about_node, count, names, subjects};
-use super::{arm, backups, conditions, sync};
+use super::{arming, backups, conditions, sync};
 use crate::state::cluster::{Grain, Stage};
 use crate::state::rules::stopped_since;
 
@@ -159,7 +159,7 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
         let code = FindingCode::GrainAboveMemoryLimit;
         reasons.extend(memory_warning(input, grain).map(|text| about_grain(code, grain, text)));
     }
-    reasons.extend(arm::reasons(input).into_iter().chain(backups::reasons(input)));
+    reasons.extend(arming::reasons(input).into_iter().chain(backups::reasons(input)));
     reasons.extend(super::protection::reasons(input.cluster));
     let at_risk = |text| about_cluster(FindingCode::QuorumAtRisk, text);
     reasons.extend(quorum_warning(input).map(at_risk));

@@ -7,8 +7,8 @@ use scrap_schema::snapshot::{Guid, Purpose};
 
 use crate::facts::host::{ActionLock, DataFacts, HostAction};
 use crate::mutant::{self, Mutant};
-use crate::node::apps::awaited_snapshot;
 use crate::node::context::{GrainContext, last_state};
+use crate::node::prepare_update::awaited_snapshot;
 use crate::node::reports::requested_snapshot;
 use crate::state::cluster::{DaemonVersion, Stage};
 use crate::state::rules::awaited_backup;
