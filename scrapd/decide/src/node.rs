@@ -24,12 +24,14 @@ mod orphans;
 pub mod pace;
 mod prefetch;
 mod prepare_update;
+mod prune_snapshots;
 mod reports;
 mod rounds;
 mod run;
 mod streams;
 mod sync;
 mod templates;
+mod undo_update;
 mod volumes;
 mod without_voter;
 

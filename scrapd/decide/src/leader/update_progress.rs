@@ -1,5 +1,5 @@
 //! Advances the update of an application: stops it when the new images are unpacked, and begins the trial when a copy
-//! has the snapshot from before it. The owner decides whether the trial fails.
+//! has the snapshot from before it. The owner decides whether the trial fails (`node::undo_update`).
 //!
 //! **Invariant:** the old version runs until its owner can start the new one.
 //!

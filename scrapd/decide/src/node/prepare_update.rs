@@ -1,15 +1,14 @@
-//! The part of a node in the update of an application: unpack the images, report the last snapshot of the old version,
-//! and end a trial that fails.
+//! The part of a node in the update of an application: unpack the images, and report the last snapshot of the old
+//! version.
 
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::snapshot::Purpose;
 
 use super::context::{GrainContext, last_state};
-use super::failed_start;
 use crate::facts::host::{ActionLock, HostAction, Pause};
 use crate::placement::can_run;
 use crate::state::cluster::Stage;
-use crate::state::rules::{snapshot_before, undo_snapshot};
+use crate::state::rules::snapshot_before;
 
 pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
     let GrainContext { me, cluster, grain, .. } = context;
@@ -56,16 +55,9 @@ pub(super) fn awaited_snapshot(context: GrainContext<'_>) -> Option<Purpose> {
     snapshot_before(context.operation().filter(|_| is_due)?)
 }
 
-pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
-    let step = match awaited_snapshot(context) {
-        Some(purpose) => {
-            let before = last_state(context, &purpose)?.clone();
-            UpdateStep::Stopped { operation: context.operation()?.id, before }
-        }
-        None => {
-            let before = undo_snapshot(context.cluster, context.grain)?;
-            UpdateStep::Undo { before, why: failed_start::failure(context)?, seen: context.seen() }
-        }
-    };
+/// Reports the snapshot that an update waits for, if it exists.
+pub(super) fn report(context: GrainContext<'_>, purpose: &Purpose) -> Option<Command> {
+    let before = last_state(context, purpose)?.clone();
+    let step = UpdateStep::Stopped { operation: context.operation()?.id, before };
     Some(Command::AdvanceUpdate { grain: context.grain.id, epoch: context.grain.epoch, step })
 }

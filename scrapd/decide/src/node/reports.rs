@@ -9,7 +9,7 @@ use scrap_schema::unit::Span;
 
 use super::context::{GrainContext, last_state};
 use super::data::is_data_lost;
-use super::{failed_start, health, prepare_update, sync};
+use super::{failed_start, health, prepare_update, sync, undo_update};
 use crate::facts::host::{ActionLock, DataFacts, RunFacts};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{DaemonVersion, Grain, Stage};
@@ -30,7 +30,10 @@ pub(super) fn unreported_fact(context: GrainContext<'_>) -> Option<Command> {
         .or_else(|| release_report(context))
         .or_else(|| sync::report(context))
         .or_else(|| completed_work(context))
-        .or_else(|| prepare_update::report(context))
+        .or_else(|| match prepare_update::awaited_snapshot(context) {
+            Some(purpose) => prepare_update::report(context, &purpose),
+            None => undo_update::report(context),
+        })
         .or_else(|| repeated_failure(context))
         .or_else(|| health::report(context))
 }

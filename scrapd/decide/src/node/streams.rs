@@ -7,9 +7,8 @@ use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
 use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
-use super::holds::{
-    MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, maintain_holds, prune, release,
-};
+use super::holds::{MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, release};
+use super::prune_snapshots::prune;
 use super::{group_snapshots, rounds};
 use crate::facts::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::replication::{SendPlan, route};
@@ -390,4 +389,13 @@ fn snapshot_for_users(context: GrainContext<'_>, data: &DataFacts, actions: &mut
         }
         None => actions.push(HostAction::MeasureWrites { grain }),
     }
+}
+
+/// Releases the holds that no copy needs any more, and prunes.
+fn maintain_holds(context: GrainContext<'_>, data: &DataFacts, actions: &mut Vec<HostAction>) {
+    if is_handed_over(context) {
+        return;
+    }
+    actions.extend(release(context, |node| context.grain.receives(node)));
+    prune(context, data, actions);
 }
