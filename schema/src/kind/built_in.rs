@@ -21,7 +21,7 @@ impl Kind for Grains {
     type View = GrainView;
 
     fn complete(spec: &mut GrainDocument) {
-        if spec.app.is_some() && spec.template.name().is_none() {
+        if spec.app.is_some() && matches!(spec.template, Template::Process | Template::Oci) {
             spec.template = Template::Oci;
             spec.health.get_or_insert_with(app::default_health);
             let of_proxy = spec.proxy.iter().flat_map(|proxy| proxy.secrets());

@@ -103,7 +103,11 @@ impl Validate for GrainDocument {
 impl GrainDocument {
     fn program(&self, faults: &mut Faults) {
         faults.part("/app", &self.app);
-        if self.app.is_some() != (self.template == Template::Oci) {
+        if self.app.is_none() && self.template == Template::Oci {
+            let hint = "add it, or name another template, such as `process`";
+            return faults.add_with_hint("/template", "the template `OCI` needs an `app`", hint);
+        }
+        if self.app.is_some() && self.template != Template::Oci {
             let hint = "remove `template` for an application, or else `app`";
             faults.add_with_hint("/template", "a grain has either a template or an `app`", hint);
         }

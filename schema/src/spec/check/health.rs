@@ -20,7 +20,8 @@ impl GrainDocument {
         let mut probes = self.health.iter().flat_map(Health::each);
         if !self.template.is_isolated() && probes.any(|probe| probe.restarts().is_some()) {
             let detail = "a grain of the template `process` has no services of its own";
-            let hint = "remove `service` and `restart`, and use for example `tcp` or `exec`";
+            let hint =
+                "remove `service` and `restart` from `health`, and use for example `tcp` or `exec`";
             faults.add_with_hint("/health", detail, hint);
         }
     }

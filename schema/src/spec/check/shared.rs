@@ -43,12 +43,16 @@ impl Validate for VolumeSpec {
 impl GrainDocument {
     /// Adds the errors in the stored form of a volume.
     pub(super) fn stored_volume(&self, faults: &mut Faults) {
+        let hint = "write a manifest with `kind: Volume`";
+        if self.template != Template::Volume {
+            return faults.add_with_hint("/adopt", "only a volume adopts a dataset", hint);
+        }
         let volume = VolumeSpec::from(&GrainSpec::from(self.clone()));
         if Self::from(GrainSpec::from(volume.clone())) == *self {
             return volume.find_faults(faults);
         }
-        let detail = "a volume has no program, and a grain adopts no dataset";
-        faults.add_with_hint("", detail, "write a manifest with `kind: Volume`");
+        let detail = "a volume has no program, and no other resources than its size";
+        faults.add_with_hint("", detail, hint);
     }
 
     /// Adds the errors in `volumes` and `devices`.

@@ -65,7 +65,7 @@ fn program_keeps_each_of_its_keys() {
     assert_eq!(GrainDocument::from(GrainSpec::from(document.clone())), document);
 }
 
-fn contradictions() -> [Value; 11] {
+fn contradictions() -> [Value; 12] {
     let volume = json!({"cpu": 0, "memory": "0B"});
     [
         json!({"template": "debian", "app": app()}),
@@ -79,6 +79,7 @@ fn contradictions() -> [Value; 11] {
         json!({"app": app(), "adopt": adopt()}),
         json!({"template": "VOLUME", "command": ["run"], "running": false, "resources": volume}),
         json!({"template": "debian", "app": {"services": {}}, "pool": "bulk", "env": {"1": ""}}),
+        json!({"template": "VOLUME", "app": app()}),
     ]
 }
 
@@ -96,19 +97,20 @@ fn manifest_with_a_contradiction_gets_all_its_errors() {
     }
     expect![[r#"
         0 /spec/template: a grain has either a template or an `app` (remove `template` for an application, or else `app`)
-        1 /spec/template: a grain has either a template or an `app` (remove `template` for an application, or else `app`)
+        1 /spec/template: the template `OCI` needs an `app` (add it, or name another template, such as `process`)
         2 /spec/command: an application has no command of its own (move it to a service in `app.services`)
         3 /spec/pool: a grain is always in the main pool of its node (remove it, and mount a volume that has this `pool`)
         4 /spec/pool: a grain is always in the main pool of its node (remove it, and mount a volume that has this `pool`)
         5 /spec/pool: a grain is always in the main pool of its node (remove it, and mount a volume that has this `pool`)
-        6 /spec: a volume has no program, and a grain adopts no dataset (write a manifest with `kind: Volume`)
-        7 /spec: a volume has no program, and a grain adopts no dataset (write a manifest with `kind: Volume`)
-        8 /spec: a volume has no program, and a grain adopts no dataset (write a manifest with `kind: Volume`)
-        9 /spec: a volume has no program, and a grain adopts no dataset (write a manifest with `kind: Volume`)
+        6 /spec/adopt: only a volume adopts a dataset (write a manifest with `kind: Volume`)
+        7 /spec/adopt: only a volume adopts a dataset (write a manifest with `kind: Volume`)
+        8 /spec/adopt: only a volume adopts a dataset (write a manifest with `kind: Volume`)
+        9 /spec: a volume has no program, and no other resources than its size (write a manifest with `kind: Volume`)
         10 /spec/app/services: an application has 1 to 64 services ()
         10 /spec/env/1: `1` is not a name for a variable: it must begin with a letter or `_` (choose another name: letters, digits and `_`, such as `PORT`)
         10 /spec/pool: a grain is always in the main pool of its node (remove it, and mount a volume that has this `pool`)
         10 /spec/template: a grain has either a template or an `app` (remove `template` for an application, or else `app`)
+        11 /spec: a volume has no program, and no other resources than its size (write a manifest with `kind: Volume`)
     "#]].assert_eq(&text);
 }
 
@@ -117,6 +119,6 @@ fn stored_contradiction_is_decoded_by_its_template() {
     let template = |it| serde_json::from_value::<GrainSpec>(it).unwrap().template().to_string();
     assert_eq!(
         contradictions().map(template).join(" "),
-        "debian OCI OCI process debian OCI process debian OCI VOLUME debian"
+        "debian OCI OCI process debian OCI process debian OCI VOLUME debian VOLUME"
     );
 }
