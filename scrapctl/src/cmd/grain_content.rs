@@ -4,6 +4,7 @@ use scrap_schema::api::{CloneBody, GrainView, RestoreBody, ServicesView, Snapsho
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
+use scrap_schema::spec::GrainSpec;
 
 use super::names::GRAIN;
 use super::{Ctx, grain, show, snapshots};
@@ -74,10 +75,29 @@ pub(crate) async fn clone(ctx: &Ctx, args: CloneArgs) -> Result<()> {
     };
     let call = ApiCall::post(&["grains", name.as_str(), "clone"]).json(&body);
     let begun = grain::start_or_plan(ctx, &call, false, &[(GRAIN, &name)], args.wait).await;
+    if begun.is_ok()
+        && let Ok(source) = ctx.client.get::<GrainView>(&["grains", name.as_str()]).await
+        && let Some(note) = unshared(&source.spec, &body.name)
+    {
+        ctx.print.note(&note);
+    }
     match &body.snapshot {
         Some(snapshot) => snapshot_hint(ctx, begun, &name, snapshot).await,
         None => begun,
     }
+}
+
+/// States which volumes and devices of its source a clone lacks.
+fn unshared(source: &GrainSpec, clone: &Name) -> Option<String> {
+    let mut copy = source.clone();
+    copy.share_nothing_writable();
+    let (before, after) = (source.program(), copy.program());
+    let volumes = (before.volumes.len() > after.volumes.len()).then_some("volumes");
+    let devices = (before.devices.len() > after.devices.len()).then_some("devices");
+    let keys = volumes.into_iter().chain(devices).collect::<Vec<_>>().join(" and ");
+    (!keys.is_empty()).then(|| {
+        format!("{clone} lacks the {keys} of its source; to add them: scrapctl edit grain {clone}")
+    })
 }
 
 /// Adds the most similar name as a hint if there is no snapshot with this name.
