@@ -33,6 +33,9 @@ pub(crate) async fn forward(ctx: &Ctx, args: &ForwardArgs) -> Result<()> {
     let grain = &args.grain.grain;
     // Report an unknown or stopped grain now, not at the first connection.
     let found: GrainView = ctx.get_object(GRAIN, grain).await?;
+    if found.spec.is_volume() {
+        return Err(super::grain::no_program(grain));
+    }
     if let Some(text) = describe_unavailable(&found) {
         ctx.print.note(&text);
     }

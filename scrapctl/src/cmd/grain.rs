@@ -346,3 +346,11 @@ pub(super) fn show_plan_as(
     show::text(ctx, dry, |theme| text(dry, &clock, theme))?;
     exit_status(dry.refused.is_some())
 }
+
+/// Returns the failure of a command that needs a program, for a volume.
+pub(super) fn no_program(volume: &Name) -> CommandFailure {
+    CommandFailure::usage_with_hint(
+        format!("`{volume}` is a volume, which has no program"),
+        format!("name a grain; these mount it: scrapctl volume info {volume}"),
+    )
+}

@@ -8,9 +8,11 @@ use scrap_schema::image::ImageReference;
 use scrap_schema::kind::Grains;
 use scrap_schema::manifest::ManifestKind;
 use scrap_schema::operation::OperationState;
+use scrap_schema::spec::Workload;
 use scrap_schema::spec::app::{App, CONVERT_FOR, NEEDS_CONVERSION, Version};
 use serde::Serialize;
 
+use super::grain::no_program;
 use super::kinds::Object as _;
 use super::names::GRAIN;
 use super::{Ctx, app, compose, exit_status, grain, grain_content, operation, show};
@@ -76,10 +78,14 @@ async fn new_version(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Resul
 
 pub(super) async fn application(ctx: &Ctx, name: &Name) -> Result<GrainView> {
     let view: GrainView = ctx.get_object(GRAIN, name).await?;
-    if view.spec.app().is_some() {
-        return Ok(view);
-    }
-    let hint = format!("take a snapshot, and update its packages in `scrapctl shell {name}`");
+    let hint = match view.spec.workload {
+        Workload::Application { .. } => return Ok(view),
+        Workload::System { .. } => {
+            format!("take a snapshot, and update its packages in `scrapctl shell {name}`")
+        }
+        Workload::Process { .. } => format!("it runs a program of its node: scrapctl info {name}"),
+        Workload::Volume { .. } => return Err(no_program(name)),
+    };
     Err(CommandFailure::usage_with_hint(format!("grain {name} does not run from images"), hint))
 }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::terminal::CliHome;
 
 /// Runs a command that must end with this status, and returns all its output.
-fn run(home: &CliHome, line: &str, input: &str, status: i32) -> anyhow::Result<String> {
+pub(crate) fn run(home: &CliHome, line: &str, input: &str, status: i32) -> anyhow::Result<String> {
     let result = home.run(&line.split(' ').collect::<Vec<_>>(), input)?;
     anyhow::ensure!(result.status == status, "{line}: {result:#?}");
     Ok(result.stdout + &result.stderr)

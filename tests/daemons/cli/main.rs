@@ -6,3 +6,4 @@ mod redact;
 mod refusals;
 mod session;
 mod terminal;
+mod workloads;

@@ -305,6 +305,9 @@ pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationReques
     request.query(&["wait"])?;
     let body: CloneBody = request.json()?;
     let source = api.read(|cluster| find_grain(cluster, &name).cloned())?;
+    if body.ids.is_some() {
+        scrap_decide::apply::require_program(&source)?;
+    }
     let snapshot = match &body.snapshot {
         Some(definition) => Some(snapshots::reserve(&api, &source, definition).await?),
         None => None,
