@@ -135,6 +135,8 @@ pub enum Command {
         until: Timestamp,
         by: ConfirmedBy,
     },
+    /// Withdraws the confirmation that a node is off, because it can have started its grains without registering.
+    WithdrawNodeOff { node: NodeId },
     /// Gives a node time to return after all nodes were off, because it has the newest data of the grains that it owns.
     #[serde(rename = "await-node")]
     GrantColdStartGrace {

@@ -79,6 +79,7 @@ features! {
         ServiceStop: "`stop` and `start` of single services",
         AutoSizes: "`auto` for the CPU, the memory and the disk of applications",
         TimingChange: "`cluster timing`",
+        AbsentVoter: "the end of a `node confirm-off` at a restart of the only voter",
         SyncVolumes: "`replicate.mode: sync` for volumes",
         GroupBackups: "backups of a grain and its volumes from one moment",
         ChildVolumes: "copies and backups of the children of an adopted dataset",

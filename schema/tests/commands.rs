@@ -55,6 +55,7 @@ kinds! {
     UndrainNode "undrain-node"
     RemoveNode "remove-node"
     ConfirmNodeOff "confirm-node-off"
+    WithdrawNodeOff "withdraw-node-off"
     GrantColdStartGrace "await-node"
     ChangeTiming "change-timing"
     FinishTimingChange "finish-timing-change"
@@ -150,6 +151,7 @@ fn samples() -> Vec<Proposal> {
                     path: Some("kids".to_owned()),
                 }],
             },
+            Command::WithdrawNodeOff { node: scrap_schema::id::NodeId(2) },
         ])
         .enumerate()
         .map(|(at, command)| Proposal {

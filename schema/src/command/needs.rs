@@ -50,6 +50,7 @@ impl Needs for Command {
             Self::RecordOutages { node, outages } => Some(Feature::Availability),
             Self::AdoptChildren { grain, children } => Some(Feature::ChildVolumes),
             Self::ChangeTiming { timing } => Some(Feature::TimingChange),
+            Self::WithdrawNodeOff { node } => Some(Feature::AbsentVoter),
             Self::FinishTimingChange { began } => Some(Feature::TimingChange),
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,

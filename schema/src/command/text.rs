@@ -29,6 +29,7 @@ impl fmt::Display for Command {
             Self::ConfirmNodeOff { node, by, .. } => {
                 write!(f, "node {node} is off, confirmed by {by}")
             }
+            Self::WithdrawNodeOff { node } => write!(f, "node {node} may be on again"),
             Self::ChangeTiming { .. } => f.write_str("change the lease timeouts"),
             Self::FinishTimingChange { .. } => f.write_str("use the new fencing countdown"),
             Self::Disarm { node: Some(node), .. } => write!(f, "disarm node {node}"),

@@ -171,6 +171,7 @@ fn dispatch(change: &mut StateChange<'_>, command: &Command) -> Result<Outcome, 
         Command::ConfirmNodeOff { node, boot, until, by } => {
             power::confirm_off(change, *node, *boot, *until, by)
         }
+        Command::WithdrawNodeOff { node } => power::withdraw_off(change, *node),
         Command::GrantColdStartGrace { node, boot, renewed_until } => {
             power::grant_cold_start_grace(change, *node, *boot, *renewed_until)
         }

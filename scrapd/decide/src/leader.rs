@@ -48,6 +48,11 @@ pub fn plan_cluster(cluster: &Cluster, observed: &Observed, now: Now) -> Cluster
         return plan;
     }
     let view = PlannerInput { cluster, observed, now };
+    plan.commands = power_fencing::withdraw_confirmations(view);
+    if !plan.commands.is_empty() {
+        // The other planners would rely on these confirmations.
+        return plan;
+    }
     plan.commands.extend(lease::finish_timing_change(view));
     lease::plan_fencing(view, &mut plan);
     plan.commands.extend(crate::facts::availability::backdate_outages(cluster, observed));

@@ -191,6 +191,7 @@ fn quorum_report_shows_different_versions() {
             `stop` and `start` of single services
             `auto` for the CPU, the memory and the disk of applications
             `cluster timing`
+            the end of a `node confirm-off` at a restart of the only voter
             `replicate.mode: sync` for volumes
             backups of a grain and its volumes from one moment
             copies and backups of the children of an adopted dataset

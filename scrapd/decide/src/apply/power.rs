@@ -42,6 +42,21 @@ pub(super) fn confirm_off(
     Ok(Outcome::Done)
 }
 
+/// Removes the confirmation that a node is off. The node stays fenced, because it cannot have renewed its lease.
+pub(super) fn withdraw_off(change: &mut StateChange<'_>, id: NodeId) -> Result<Outcome, Refusal> {
+    if change.node(id)?.off.is_none() {
+        return Ok(Outcome::Unchanged);
+    }
+    let node = change.node_mut(id)?;
+    node.off = None;
+    let message = format!(
+        "node {} no longer counts as off: it can have started its grains while the only voter was off",
+        node.name
+    );
+    change.emit_info(EventCode::NodeAwaited, EventSubject::node(id), message);
+    Ok(Outcome::Done)
+}
+
 /// Records that the cluster waits for a node after all nodes were off, because this node has the newest data. Lowers
 /// the time of its last renewal to `renewed_until`.
 pub(super) fn grant_cold_start_grace(

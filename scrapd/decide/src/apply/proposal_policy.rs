@@ -201,6 +201,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
         | Command::GrantColdStartGrace { .. }
         | Command::Disarm { .. }
         | Command::Arm { .. }
+        | Command::WithdrawNodeOff { .. }
         | Command::ChangeTiming { .. }
         | Command::FinishTimingChange { .. }
         | Command::ReportPower { .. }

@@ -66,6 +66,8 @@ pub struct Observed {
     pub earlier_contact: Option<LeaderContact>,
     /// The voters when this leader began. Empty if they were being changed.
     pub voters: BTreeSet<NodeId>,
+    /// Nodes that this leader has seen without a confirmation that they are off.
+    pub seen_unconfirmed: BTreeSet<NodeId>,
     /// Attempts to cut the power of unresponsive nodes.
     pub attempts: BTreeMap<NodeId, FencingAttempt>,
     /// The last report of each node whose daemon runs but is not ready.
@@ -217,6 +219,8 @@ impl Observed {
             node.is_some_and(|it| it.boot == Some(attempt.boot) && !it.liveness.is_online())
         };
         self.attempts.retain(silent);
+        let unconfirmed = cluster.nodes.values().filter(|node| node.off.is_none());
+        self.seen_unconfirmed.extend(unconfirmed.map(|node| node.id));
         self.growth.retain(|(node, _), _| cluster.nodes.contains_key(node));
         self.not_ready.retain(|node, _| cluster.nodes.contains_key(node));
         self.suspecting.retain(|(node, boot)| {

@@ -8,6 +8,8 @@
 //! **Never:** cut the power of the leader itself, or of any node while more than half of the data nodes are
 //! unresponsive. The countdown never waits for a power cut.
 
+use scrap_schema::command::Command;
+use scrap_schema::feature::Feature;
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::BootId;
 use scrap_schema::spec::FailoverMode;
@@ -19,6 +21,18 @@ use crate::leader::plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{Grain, Liveness, Node};
 use crate::state::rules::too_many_nodes_silent;
+
+/// Withdraws the confirmations from before the term of the only voter. While it was off, an operator can have let these
+/// nodes start their grains (`docs/decisions/0004-no-actions-before-registration.md`).
+pub(crate) fn withdraw_confirmations(view: PlannerInput<'_>) -> Vec<Command> {
+    if view.observed.voters.len() != 1 || !view.cluster.all_run(Feature::AbsentVoter.since()) {
+        return Vec::new();
+    }
+    let is_inherited =
+        |node: &&Node| node.off.is_some() && !view.observed.seen_unconfirmed.contains(&node.id);
+    let nodes = view.cluster.nodes.values().filter(is_inherited);
+    nodes.map(|node| Command::WithdrawNodeOff { node: node.id }).collect()
+}
 
 pub(crate) fn decide(view: PlannerInput<'_>, plan: &mut ClusterPlan) {
     // It is more likely that this side of the network is cut off, or that the power has failed.
