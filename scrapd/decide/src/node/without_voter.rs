@@ -24,9 +24,11 @@ pub fn plan_without_voter(
         // Only a leader can end the suspension after a power failure.
         let resumed = grain.suspended.map(|_| Grain { suspended: None, ..grain.clone() });
         let context = GrainContext::new(me, cluster, host, now, resumed.as_ref().unwrap_or(grain));
-        if !context.owns() || obstacle(cluster, grain).is_none() {
-            run::decide(context, &mut actions);
-        }
+        let may_start = obstacle(cluster, grain).is_none();
+        let mut planned = Vec::new();
+        run::decide(context, &mut planned);
+        planned.retain(|it| may_start || matches!(it, HostAction::Stop { .. }));
+        actions.extend(planned);
     }
     startable_actions(host, now, actions)
 }
