@@ -132,7 +132,10 @@ impl Sim {
     ) {
         let name = self.name(grain);
         let Some(old) = before.grains.get(&grain) else { return };
-        if let Some(other) = self.machines.iter().find(|it| it.writes_to(grain)) {
+        // The only voter had decided this before it went off, and the owner has run the grain since.
+        let is_outdated =
+            self.is_delayed_entry && self.judge.outdated_epochs.contains(&(grain, old.epoch));
+        if let Some(other) = self.machines.iter().find(|it| it.writes_to(grain) && !is_outdated) {
             let violation = format!(
                 "grain {name} is assigned to another node while it runs on node {}",
                 other.name
@@ -174,6 +177,7 @@ impl Sim {
         match cause {
             // The previous data becomes an orphan. `judge_data` checks every write at that time.
             AssignCause::Place | AssignCause::Promote { .. } => (),
+            _ if is_outdated => (),
             AssignCause::Migrate { .. } => {
                 if !lost.is_empty() {
                     self.report_violation(format!(

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use scrap_decide::node::plan_without_voter;
+use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
 
 use super::Sim;
@@ -17,7 +18,11 @@ impl Sim {
         ensure!(machine.is_running() && machine.registered.is_none(), "the node does not wait");
         for known in machine.cluster.grains.values().filter(|it| it.owner == Some(machine.id)) {
             let present = self.committed.grains.get(&known.id);
-            if present.is_none_or(|it| it.epoch != known.epoch || !it.stage.allows_running()) {
+            // The voter commits the entries in its log when it returns.
+            let is_assigned = self.pending.iter().any(
+                |(_, it)| matches!(it, Command::AssignGrain { grain, .. } if *grain == known.id),
+            );
+            if is_assigned || present.is_none_or(|it| it.epoch != known.epoch) {
                 self.judge.outdated_epochs.insert((known.id, known.epoch));
             }
         }

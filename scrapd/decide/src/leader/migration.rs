@@ -128,6 +128,15 @@ pub(crate) fn step(view: PlannerInput<'_>, grain: &Grain, plan: &mut ClusterPlan
     let (id, epoch) = (grain.id, grain.epoch);
     let next = match &grain.stage {
         Stage::PreCopy { .. } => Some(Command::QuiesceGrain { grain: id, epoch, operation }),
+        Stage::Released { .. } if grain.owner.is_some_and(|it| view.may_run_alone(it)) => {
+            let why = format!("node {} may have started it again", view.cluster.owner_name(grain));
+            return plan.commands.push(Command::AbortMigration {
+                grain: id,
+                epoch,
+                operation,
+                why,
+            });
+        }
         Stage::Released { to, last, .. } => {
             if let Some(command) = orphans::hand_over(view, grain, *to, operation) {
                 return plan.commands.push(command);

@@ -85,4 +85,13 @@ impl<'a> PlannerInput<'a> {
     pub(crate) fn is_online(self, node: NodeId) -> bool {
         self.cluster.is_online(node)
     }
+
+    /// Returns whether a node can run grains without the knowledge of this leader. An operator can permit this while the
+    /// only voter is off, so what the node has reported to an earlier leader proves nothing.
+    pub(crate) fn may_run_alone(self, node: NodeId) -> bool {
+        let observed = self.observed;
+        observed.voters.len() == 1
+            && observed.me != Some(node)
+            && !observed.nodes.contains_key(&node)
+    }
 }

@@ -37,12 +37,9 @@ pub(super) struct LastWrite {
     pub(super) pause: Option<(Timestamp, Timestamp)>,
 }
 
-/// Returns whether a node can have started its grains again since its clean shutdown. An operator can permit this while
-/// the only voter is off, so only a shutdown under this leader proves anything.
+/// Returns whether a node can have started its grains again since its clean shutdown.
 pub(super) fn may_have_run_alone(view: PlannerInput<'_>, node: &Node) -> bool {
-    matches!(node.liveness, Liveness::ShutDown { .. })
-        && view.observed.voters.len() == 1
-        && !view.observed.nodes.contains_key(&node.id)
+    matches!(node.liveness, Liveness::ShutDown { .. }) && view.may_run_alone(node.id)
 }
 
 pub(super) fn last_possible_write(view: PlannerInput<'_>, grain: &Grain, node: &Node) -> LastWrite {
