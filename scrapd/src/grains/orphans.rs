@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use scrap_decide::state::cluster::OrphanKey;
 use scrap_host::storage::datasets::{self, Cause, DatasetError, DatasetId, Datasets};
 use scrap_host::storage::file_tree::{self, FileTree, exact_view};
 use scrap_schema::api::{ChangeKind, OrphanChange};
-use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::snapshot::Guid;
 
 use super::snapshots::{ReadError, VIEW_STAYS, read_blocking};
@@ -48,14 +48,17 @@ impl From<DatasetError> for OrphanError {
 /// Returns an error if the differences cannot be determined.
 pub async fn diff(
     local: &LocalNode,
-    (grain, epoch): (GrainId, Epoch),
+    key: OrphanKey,
     base: Guid,
     limit: usize,
 ) -> Result<(Vec<OrphanChange>, bool), OrphanError> {
-    let id = DatasetId::Orphan(grain, epoch);
-    let _views = local.agent.orphan_views(grain, epoch).read_owned().await;
-    let diff = local.host.datasets.diff(id, base, limit).await?;
+    let _views = local.agent.orphan_views(key).read_owned().await;
+    let diff = local.host.datasets.diff(dataset(key), base, limit).await?;
     Ok((diff.changes.into_iter().map(change).collect(), diff.more))
+}
+
+fn dataset(key: OrphanKey) -> DatasetId {
+    DatasetId::Orphan(key.grain, key.epoch)
 }
 
 fn change(change: datasets::Change) -> OrphanChange {
@@ -92,12 +95,9 @@ pub(crate) fn printable_path(path: &[u8]) -> String {
 ///
 /// # Errors
 /// Returns an error if the view cannot be created.
-pub async fn mount_view(
-    local: &LocalNode,
-    (grain, epoch): (GrainId, Epoch),
-) -> Result<PathBuf, OrphanError> {
-    let views = local.agent.orphan_views(grain, epoch).read_owned().await;
-    let path = local.host.datasets.view(DatasetId::Orphan(grain, epoch), None).await?;
+pub async fn mount_view(local: &LocalNode, key: OrphanKey) -> Result<PathBuf, OrphanError> {
+    let views = local.agent.orphan_views(key).read_owned().await;
+    let path = local.host.datasets.view(dataset(key), None).await?;
     views.store(true, Ordering::Relaxed);
     Ok(path)
 }
@@ -106,13 +106,10 @@ pub async fn mount_view(
 ///
 /// # Errors
 /// Returns an error if a view is in use.
-pub async fn unmount_views(
-    local: &LocalNode,
-    (grain, epoch): (GrainId, Epoch),
-) -> Result<(), OrphanError> {
-    let views = local.agent.orphan_views(grain, epoch);
+pub async fn unmount_views(local: &LocalNode, key: OrphanKey) -> Result<(), OrphanError> {
+    let views = local.agent.orphan_views(key);
     let alone = views.try_write().map_err(|_| OrphanError::InUse)?;
-    local.host.datasets.unmount_views(DatasetId::Orphan(grain, epoch)).await?;
+    local.host.datasets.unmount_views(dataset(key)).await?;
     alone.store(false, Ordering::Relaxed);
     Ok(())
 }
@@ -123,20 +120,20 @@ pub async fn unmount_views(
 /// Returns an error if a snapshot cannot be opened, or the error of the work.
 pub async fn with_files<T: Send + 'static>(
     local: Arc<LocalNode>,
-    (grain, epoch): (GrainId, Epoch),
+    key: OrphanKey,
     (head, base): (Guid, Option<Guid>),
     work: impl FnOnce(&FileTree, Option<&FileTree>) -> io::Result<T> + Send + 'static,
 ) -> Result<T, ReadError> {
     let read = async move |local: &LocalNode| {
-        let _views = local.agent.orphan_views(grain, epoch).read_owned().await;
-        let view = |guid| exact_view(&local.host.datasets, DatasetId::Orphan(grain, epoch), guid);
+        let _views = local.agent.orphan_views(key).read_owned().await;
+        let view = |guid| exact_view(&local.host.datasets, dataset(key), guid);
         let head = view(head).await?;
         let base = match base {
             Some(base) => Some(view(base).await?),
             None => None,
         };
         let is_container = local.consensus.read(|cluster| {
-            cluster.grains.contains_key(&grain).then(|| id_range(cluster, grain).is_some())
+            cluster.grains.contains_key(&key.grain).then(|| id_range(cluster, key.grain).is_some())
         });
         read_blocking(move || {
             let is_container = is_container.unwrap_or_else(|| file_tree::is_container(&head));
@@ -148,15 +145,15 @@ pub async fn with_files<T: Send + 'static>(
     // In its own task, so that the views are also removed if the client disconnects.
     let reading = tokio::spawn(async move {
         let result = read(&local).await;
-        tokio::spawn(remove_views_later(local, grain, epoch));
+        tokio::spawn(remove_views_later(local, key));
         result
     });
     reading.await.unwrap_or_else(|error| Err(ReadError::File(io::Error::other(error))))
 }
 
 /// Removes the views of an orphan after a while, unless a user has mounted it.
-async fn remove_views_later(local: Arc<LocalNode>, grain: GrainId, epoch: Epoch) {
-    let views = local.agent.orphan_views(grain, epoch);
+async fn remove_views_later(local: Arc<LocalNode>, key: OrphanKey) {
+    let views = local.agent.orphan_views(key);
     let is_mounted = loop {
         tokio::time::sleep(VIEW_STAYS).await;
         // This does not wait for the lock, because new readers would then wait for the end of a long download.
@@ -165,9 +162,9 @@ async fn remove_views_later(local: Arc<LocalNode>, grain: GrainId, epoch: Epoch)
         }
     };
     if !is_mounted.load(Ordering::Relaxed)
-        && let Err(error) = local.host.datasets.unmount_views(DatasetId::Orphan(grain, epoch)).await
+        && let Err(error) = local.host.datasets.unmount_views(dataset(key)).await
     {
-        let (grain, error) = (local.grain_name(grain), local.with_names(&chain(&error)));
+        let (grain, error) = (local.grain_name(key.grain), local.with_names(&chain(&error)));
         tracing::warn!(grain, error, "cannot remove the view of an orphan");
     }
 }

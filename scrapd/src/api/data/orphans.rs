@@ -46,7 +46,7 @@ pub(crate) async fn diff(api: Api, Named(id): Named, request: Request) -> Routed
             .into());
     };
     let limit = usize::try_from(limit.min(CHANGES_MAX)).unwrap_or(usize::MAX);
-    let (changes, more) = orphans::diff(&api.daemon.local_node(), of(&orphan), base, limit).await?;
+    let (changes, more) = orphans::diff(&api.daemon.local_node(), orphan.key, base, limit).await?;
     Ok(api.json(OrphanDiff { id, base, changes, more }))
 }
 
@@ -58,7 +58,7 @@ pub(crate) async fn view(api: Api, Named(id): Named, request: Request) -> Routed
     let who = authorization::count_audited_action(&api, &request)?;
     let orphan = locate(&api, &id, request).await?;
     api.audit(&who, &format!("read orphan {id}"));
-    let path = orphans::mount_view(&api.daemon.local_node(), of(&orphan)).await?;
+    let path = orphans::mount_view(&api.daemon.local_node(), orphan.key).await?;
     Ok(api.json(OrphanMount { id, node: api.node_name(), path: path.display().to_string() }))
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn view(api: Api, Named(id): Named, request: Request) -> Routed
 pub(crate) async fn unmount(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     QueryParams::of(request.uri(), &[])?;
     let orphan = locate(&api, &id, request).await?;
-    orphans::unmount_views(&api.daemon.local_node(), of(&orphan)).await?;
+    orphans::unmount_views(&api.daemon.local_node(), orphan.key).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
@@ -208,11 +208,6 @@ pub(crate) fn find(api: &Api, id: &str) -> ApiResult<Orphan> {
     });
     let short: String = id.chars().take(120).collect();
     found.ok_or_else(|| ApiError::not_found("orphan", short))
-}
-
-pub(crate) fn of(orphan: &Orphan) -> (scrap_schema::id::GrainId, scrap_schema::id::Epoch) {
-    let OrphanKey { grain, epoch, node: _ } = orphan.key;
-    (grain, epoch)
 }
 
 /// Finds the node of an orphan in the local state, and forwards the request if that is another node.

@@ -5,8 +5,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use scrap_decide::node::{ActionLock, HostFacts};
+use scrap_decide::state::cluster::OrphanKey;
 use scrap_host::os::sync::lock;
-use scrap_schema::id::{Epoch, GrainId};
+use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::Guid;
 use tokio::sync::{Notify, RwLock};
 
@@ -38,7 +39,7 @@ pub struct Handle {
     /// The views of the grains whose snapshots were read a short time ago.
     views: Arc<Mutex<BTreeMap<GrainId, Arc<Views>>>>,
     /// The views of the orphans that were read.
-    orphan_views: Arc<Mutex<BTreeMap<(GrainId, Epoch), OrphanViews>>>,
+    orphan_views: Arc<Mutex<BTreeMap<OrphanKey, OrphanViews>>>,
     /// The locks of [`Self::turn`] that are in use.
     turns: Arc<Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>>,
 }
@@ -88,9 +89,8 @@ impl Handle {
     }
 
     /// Returns the lock of the views of an orphan.
-    pub(crate) fn orphan_views(&self, grain: GrainId, epoch: Epoch) -> OrphanViews {
-        let mut all = lock(&self.orphan_views);
-        all.entry((grain, epoch)).or_default().clone()
+    pub(crate) fn orphan_views(&self, key: OrphanKey) -> OrphanViews {
+        lock(&self.orphan_views).entry(key).or_default().clone()
     }
 
     /// Returns the lock with this name, for long work that waits for its turn.

@@ -14,7 +14,7 @@ use scrap_schema::operation::Work;
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
 
-use super::{find, locate, of};
+use super::{find, locate};
 use crate::api::access::authorization;
 use crate::api::data::snapshots::files::{
     FILES_MAX, file_view, path_error, queued_response, short,
@@ -68,7 +68,7 @@ impl Wanted {
         let Self { api, orphan, id, path, base } = self;
         let (states, wanted) = ((orphan.head.guid, *base), path.clone());
         let work = move |tree: &FileTree, _: Option<&FileTree>| work(tree, &wanted);
-        let read = orphans::with_files(api.daemon.local_node(), of(orphan), states, work);
+        let read = orphans::with_files(api.daemon.local_node(), orphan.key, states, work);
         read.await.map_err(|error| match error {
             ReadError::Gone => OrphanError::NotHere.into(),
             ReadError::Storage(source) => ApiError::unavailable(chain(&source)),
@@ -95,7 +95,7 @@ impl Wanted {
         let is_needed = move || api.read(|cluster| is_being_changed(cluster, key));
         let queue = snapshots::stream(is_needed, move |mut out| {
             let work = move |tree: &FileTree, base: Option<&FileTree>| work(tree, base, &mut out);
-            orphans::with_files(local, (key.grain, key.epoch), states, work)
+            orphans::with_files(local, key, states, work)
         });
         queued_response(kind, queue, closing)
     }
