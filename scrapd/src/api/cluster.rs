@@ -111,7 +111,6 @@ pub(super) async fn orphan(api: Api, Named(id): Named, head: Head) -> ApiResult 
         let mut orphans = input.cluster.orphans.values();
         let found = orphans.find(|orphan| view::orphan_id(input, orphan) == id);
         let view = found.and_then(|orphan| view::orphan(input, orphan));
-        let short: String = id.chars().take(120).collect();
-        view.ok_or_else(|| ApiError::not_found("orphan", short))
+        view.ok_or_else(|| ApiError::not_found("orphan", format!("{id:.120}")))
     })
 }

@@ -191,8 +191,7 @@ fn check_addresses(text: &str, pointer: &str) -> ApiResult<()> {
     if sound {
         return Ok(());
     }
-    let short: String = text.chars().take(80).collect();
-    let detail = format!("`{short}` is not of the form host:port");
+    let detail = format!("`{text:.80}` is not of the form host:port");
     Err(ApiError::invalid(pointer, &detail))
 }
 

@@ -118,7 +118,7 @@ pub(crate) async fn keep(api: Api, request: ApiRequest) -> ApiResult {
 /// Finds a backup by the text of its id.
 pub(crate) fn find<'a>(cluster: &'a Cluster, id: &str) -> ApiResult<CatalogEntry<'a>> {
     let found = id.parse::<Guid>().ok().and_then(|id| find_backup(cluster, id));
-    found.ok_or_else(|| ApiError::not_found("backup", id.chars().take(80).collect::<String>()))
+    found.ok_or_else(|| ApiError::not_found("backup", format!("{id:.80}")))
 }
 
 /// Restores a backup. It replaces the data of its grain, whose previous state is kept as a snapshot. If that grain does

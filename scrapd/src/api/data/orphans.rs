@@ -206,8 +206,7 @@ pub(crate) fn find(api: &Api, id: &str) -> ApiResult<Orphan> {
         let mut orphans = input.cluster.orphans.values();
         orphans.find(|orphan| view::orphan_id(input, orphan) == id).cloned()
     });
-    let short: String = id.chars().take(120).collect();
-    found.ok_or_else(|| ApiError::not_found("orphan", short))
+    found.ok_or_else(|| ApiError::not_found("orphan", format!("{id:.120}")))
 }
 
 /// Finds the node of an orphan in the local state, and forwards the request if that is another node.

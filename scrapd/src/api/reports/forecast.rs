@@ -153,7 +153,7 @@ fn find_zone(api: &Api, zone: &str) -> ApiResult<Failure> {
         }
         false => format!("the zones are {}", zones.join(", ")),
     };
-    Err(ApiError::not_found("zone", zone.chars().take(80).collect::<String>()).hint(hint))
+    Err(ApiError::not_found("zone", format!("{zone:.80}")).hint(hint))
 }
 
 fn failure_view(forecast: &Forecast) -> FailureView {

@@ -187,8 +187,7 @@ impl ApiError {
     /// Creates a failure for an unknown query parameter. The hint contains the most similar known one.
     pub(crate) fn unknown_key(pointer: String, key: &str, allowed: &[&str]) -> Self {
         use scrap_schema::strict::{list, nearest};
-        let short: String = key.chars().take(60).collect();
-        let detail = format!("unknown query parameter `{short}`");
+        let detail = format!("unknown query parameter `{key:.60}`");
         let hint = match nearest(key, allowed.iter().copied()) {
             Some(near) => format!("did you mean `{near}`?"),
             None if allowed.is_empty() => "this endpoint has no query parameters".to_owned(),

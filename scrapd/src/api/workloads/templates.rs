@@ -49,8 +49,7 @@ fn show(api: &Api, name: &str) -> ApiResult {
 fn find<'a>(cluster: &'a Cluster, text: &str) -> ApiResult<&'a TemplateState> {
     let by_id = text.parse::<TemplateId>().ok().and_then(|id| cluster.templates.get(&id));
     let by_name = || cluster.template_named(&text.parse().ok()?);
-    let short: String = text.chars().take(80).collect();
-    by_id.or_else(by_name).ok_or_else(|| ApiError::not_found("template", short))
+    by_id.or_else(by_name).ok_or_else(|| ApiError::not_found("template", format!("{text:.80}")))
 }
 
 /// Removes a template that no grain uses, on every node.

@@ -227,8 +227,7 @@ fn requested_mode(request: &Request) -> ApiResult<Option<u32>> {
     let kind = request.headers().get(header::CONTENT_TYPE);
     let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     file_mode(kind).map_err(|mode| {
-        let mode: String = mode.chars().take(20).collect();
-        let detail = format!("`{mode}` are not the permission bits of a file");
+        let detail = format!("`{mode:.20}` are not the permission bits of a file");
         ApiError::invalid("/headers/content-type", &detail)
             .hint("application/octet-stream; mode=644")
     })

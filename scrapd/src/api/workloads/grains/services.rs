@@ -76,8 +76,7 @@ async fn control(api: &Api, name: &str, request: Request, action: ServiceAction)
         ServiceAction::Start | ServiceAction::Stop => is_listed && service != ALL_SERVICES,
     };
     if !exists {
-        let short: String = service.chars().take(80).collect();
-        return Err(ApiError::not_found("service", short)
+        return Err(ApiError::not_found("service", format!("{service:.80}"))
             .hint(format!("list them: scrapctl services {name}"))
             .into());
     }

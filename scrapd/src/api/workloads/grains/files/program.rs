@@ -171,7 +171,7 @@ impl CopyProgram {
             (None, Ok(status)) => format!("the program has ended with {status}"),
             (None, Err(error)) => format!("the end of the program is unknown: {error}"),
         };
-        let path = printable_path(path.chars().take(200).collect::<String>().as_bytes());
+        let path = printable_path(format!("{path:.200}").as_bytes());
         let detail = format!("cannot {} `{path}` of `{name}`: {why}", self.verb);
         if why.contains("cannot write") && why.contains("Is a directory") {
             let hint = "the grain has a folder with the name of this file: rename it, and repeat the command";
