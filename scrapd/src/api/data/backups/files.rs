@@ -13,7 +13,7 @@ use scrap_schema::snapshot::Guid;
 
 use crate::api::access::authorization;
 use crate::api::data::backups;
-use crate::api::data::snapshots::files::{FILES_MAX, file_view, path_error, queued_response};
+use crate::api::data::snapshots::files::{FILES_MAX, folder_view, path_error, queued_response};
 use crate::api::request::error::ApiError;
 use crate::api::request::input::{Named, QueryParams};
 use crate::api::request::state::Api;
@@ -103,9 +103,8 @@ pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> Route
     let query = QueryParams::of(request.uri(), &["path"])?;
     let wanted = locate(&api, &id, &query, request).await?;
     let listed = files::list(api.daemon.local_node(), wanted.path.clone(), FILES_MAX).await;
-    let (entries, more) = listed.map_err(|error| wanted.failure(error))?;
-    let files = entries.into_iter().map(file_view).collect();
-    Ok(api.json(FolderView { snapshot: wanted.id, files, more }))
+    let listed = listed.map_err(|error| wanted.failure(error))?;
+    Ok(api.json(folder_view(wanted.id, listed)))
 }
 
 /// Returns a file in a backup, or a directory as a tar archive. The response begins when the node has read all of it.

@@ -17,7 +17,7 @@ use scrap_schema::snapshot::Guid;
 use super::{find, locate};
 use crate::api::access::authorization;
 use crate::api::data::snapshots::files::{
-    FILES_MAX, file_view, path_error, queued_response, short,
+    FILES_MAX, folder_view, path_error, queued_response, short,
 };
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::request::input::{ApiRequest, Named, QueryParams};
@@ -127,9 +127,8 @@ fn require_upgrade(api: &Api, node: NodeId) -> ApiResult<()> {
 pub(crate) async fn files(api: Api, Named(id): Named, request: Request) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["path"])?;
     let wanted = Wanted::locate(api, id, &query, request).await?;
-    let (entries, more) = wanted.read(|tree, path| tree.find(path)?.list(FILES_MAX)).await?;
-    let files = entries.into_iter().map(file_view).collect();
-    Ok(wanted.api.json(FolderView { snapshot: wanted.orphan.head.guid, files, more }))
+    let listed = wanted.read(|tree, path| tree.find(path)?.list(FILES_MAX)).await?;
+    Ok(wanted.api.json(folder_view(wanted.orphan.head.guid, listed)))
 }
 
 /// Returns a file of an orphan, or a directory as a tar archive.

@@ -54,15 +54,13 @@ pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> Rou
         let found = tree.find(&folder)?;
         Ok(if found.is_folder() { Some(found.list(FILES_MAX)?) } else { None })
     });
-    let listed = list.await.map_err(|error| read_error(error, &wanted))?;
-    let Some((entries, more)) = listed else {
+    let Some(listed) = list.await.map_err(|error| read_error(error, &wanted))? else {
         let (name, path) = (&wanted.name, short(path));
         let detail = format!("`{path}` is not a folder");
         let hint = format!("to copy the file: `scrapctl pull {name}@{guid}:{path} FILE`");
         return Err(ApiError::invalid("/query/path", &detail).hint(hint).into());
     };
-    let files = entries.into_iter().map(file_view).collect();
-    Ok(api.json(FolderView { snapshot: *guid, files, more }))
+    Ok(api.json(folder_view(*guid, listed)))
 }
 
 /// Returns a file of a grain or of one of its snapshots, or a directory as a tar archive.
@@ -189,8 +187,10 @@ pub(crate) fn path_error(error: &std::io::Error, path: &str, place: &str, list: 
     failure.hint(format!("to list the files: `{list}`"))
 }
 
-pub(crate) fn file_view(entry: FolderEntry) -> FileView {
-    let FolderEntry { name, kind, size, modified, target } = entry;
-    let target = target.map(|target| printable_path(&target));
-    FileView { name: printable_path(&name), kind, size, modified, target }
+pub(crate) fn folder_view(snapshot: Guid, (entries, more): (Vec<FolderEntry>, bool)) -> FolderView {
+    let view = |FolderEntry { name, kind, size, modified, target }: FolderEntry| {
+        let target = target.map(|target| printable_path(&target));
+        FileView { name: printable_path(&name), kind, size, modified, target }
+    };
+    FolderView { snapshot, files: entries.into_iter().map(view).collect(), more }
 }
