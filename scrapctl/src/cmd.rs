@@ -64,6 +64,7 @@ pub(crate) mod watch;
 use std::cell::Cell;
 use std::time::Duration;
 
+use scrap_schema::kind::Grains;
 use scrap_schema::problem::Exit;
 use scrap_schema::time::Timestamp;
 use serde::de::DeserializeOwned;
@@ -191,7 +192,7 @@ pub(crate) async fn run(ctx: &Ctx, command: ScrapctlCommand) -> Result<()> {
 async fn dispatch(ctx: &Ctx, command: ScrapctlCommand) -> Result<()> {
     match command {
         ScrapctlCommand::Status => status::status(ctx).await,
-        ScrapctlCommand::Ls(args) => grain::ls(ctx, &args).await,
+        ScrapctlCommand::Ls(args) => grain::ls::<Grains>(ctx, &args).await,
         ScrapctlCommand::Info(args) => grain::info(ctx, &args.grain).await,
         ScrapctlCommand::Launch(args) => launch::launch(ctx, *args).await,
         ScrapctlCommand::Apply(args) => manifest::apply(ctx, &args).await,

@@ -9,6 +9,7 @@ use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
 use scrap_schema::problem::{Code, Exit};
 
+use super::kinds::Object;
 use super::names::{GRAIN, NODE};
 use super::{Ctx, exit_status, operation, show, snapshots, trash};
 use crate::cli::{FailoverArgs, GrainPowerArgs, LsArgs, MigrateArgs, Output, PlaceArgs, RmArgs};
@@ -23,21 +24,29 @@ const SERVICE_LIMIT: Duration = Duration::from_secs(210);
 /// Time limit for details that only the owner of a grain has.
 const OWNER_LIMIT: Duration = Duration::from_secs(2);
 
-/// Lists grains.
-pub(crate) async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
-    let call = ApiCall::get(&["grains"]).query_if("selector", args.selector.as_ref());
-    let grains: Vec<GrainView> = ctx.read(call.flag("trashed", args.trashed)).await?;
+/// Lists grains or volumes.
+pub(crate) async fn ls<K: Object>(ctx: &Ctx, args: &LsArgs) -> Result<()>
+where
+    K::View: Clone + Into<GrainView>,
+{
+    let Noun { word, plural } = K::NOUN;
+    let call = ApiCall::get(&[plural]).query_if("selector", args.selector.as_ref());
+    let all: Vec<K::View> = ctx.read(call.flag("trashed", args.trashed)).await?;
+    let command = if K::NOUN == GRAIN { "launch" } else { word };
     let nothing = match (args.trashed, &args.selector) {
-        (true, _) => "the trash is empty",
-        (false, Some(_)) => "no grain matches the selector",
-        (false, None) => "there are no grains yet; `scrapctl launch --help` shows how to make one",
+        (true, _) if K::NOUN == GRAIN => "the trash is empty".to_owned(),
+        (true, _) => format!("no {word} is in the trash"),
+        (false, Some(_)) => format!("no {word} matches the selector"),
+        (false, None) => {
+            format!("there are no {plural} yet; `scrapctl {command} --help` shows how to make one")
+        }
     };
-    let clock = ctx.clock();
+    let as_grains = || all.iter().cloned().map(Into::into).collect::<Vec<GrainView>>();
     let grid = |theme| match args.trashed {
-        true => grains::trash(&grains, &clock, theme),
-        false => grains::grid(&grains, theme).with_states(ctx.is_stale()),
+        true => grains::trash(&as_grains(), &ctx.clock(), theme),
+        false => K::grid(&all, theme).with_states(ctx.is_stale()),
     };
-    show::list(ctx, &grains, grid, &args.list, nothing)
+    show::list(ctx, &all, grid, &args.list, &nothing)
 }
 
 /// Shows the details of a grain.

@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use scrap_schema::api::{DryRun, GrainView, NodeView, OperationView, VolumePoolView, VolumeView};
+use scrap_schema::api::{DryRun, NodeView, OperationView, VolumePoolView, VolumeView};
 use scrap_schema::id::Name;
+use scrap_schema::kind::Volumes;
 use scrap_schema::manifest::API_VERSION;
 use scrap_schema::spec::Adoption;
 use serde_json::json;
 
 use super::names::{NODE, POLICY, VOLUME};
 use super::{Ctx, grain, launch, operation, removal, show};
-use crate::cli::{LsArgs, NewVolumeArgs, VolumeAdoptArgs, VolumeCommand, VolumeReleaseArgs};
+use crate::cli::{NewVolumeArgs, VolumeAdoptArgs, VolumeCommand, VolumeReleaseArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::text::{clean, join_names};
-use crate::render::{grains, volumes};
+use crate::render::volumes;
 
 /// Time limit for a release. The node that answers waits a minute for the rename.
 const RELEASE_LIMIT: Duration = Duration::from_secs(90);
@@ -23,7 +24,7 @@ const RELEASE_LIMIT: Duration = Duration::from_secs(90);
 /// Runs a `volume` command.
 pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<()> {
     match command {
-        VolumeCommand::Ls(args) => ls(ctx, &args).await,
+        VolumeCommand::Ls(args) => grain::ls::<Volumes>(ctx, &args).await,
         VolumeCommand::Info(args) => {
             show_one(ctx, &ctx.read_object(VOLUME, &args.volume, &[]).await?)
         }
@@ -32,25 +33,6 @@ pub(crate) async fn run(ctx: &Ctx, command: VolumeCommand) -> Result<()> {
         VolumeCommand::Release(args) => release(ctx, &args).await,
         VolumeCommand::Rm(args) => removal::rm(ctx, &args, VOLUME).await,
     }
-}
-
-async fn ls(ctx: &Ctx, args: &LsArgs) -> Result<()> {
-    let call = ApiCall::get(&["volumes"]).query_if("selector", args.selector.as_ref());
-    let all: Vec<VolumeView> = ctx.read(call.flag("trashed", args.trashed)).await?;
-    let nothing = match (args.trashed, &args.selector) {
-        (true, _) => "no volume is in the trash",
-        (false, Some(_)) => "no volume matches the selector",
-        (false, None) => "there are no volumes yet; `scrapctl volume --help` shows how to make one",
-    };
-    let grid = |theme| match args.trashed {
-        true => grains::trash(
-            &all.iter().cloned().map(GrainView::from).collect::<Vec<_>>(),
-            &ctx.clock(),
-            theme,
-        ),
-        false => volumes::grid(&all, theme).with_states(ctx.is_stale()),
-    };
-    show::list(ctx, &all, grid, &args.list, nothing)
 }
 
 /// Prints a volume with all details.
