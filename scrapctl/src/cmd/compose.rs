@@ -154,14 +154,10 @@ fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<()> {
         project.note_sizes(None, &manifest);
         Ok(project)
     });
-    let project = match checked {
-        Ok(project) => project,
-        Err(failure) => {
-            let (clock, theme) = (ctx.clock(), ctx.print.err_theme());
-            ctx.print.err(&crate::render::failure::text(&failure, false, &clock, theme));
-            return Err(CommandFailure::Status(Exit::Usage.code()));
-        }
-    };
+    let project = checked.map_err(|failure| {
+        ctx.print_failure(&failure);
+        CommandFailure::Status(Exit::Usage.code())
+    })?;
     let list = |all: &[Remark]| {
         let item = |it: &Remark| json!({"file": it.file, "line": it.line, "message": it.message, "hint": it.hint});
         all.iter().map(item).collect::<Vec<_>>()

@@ -167,7 +167,7 @@ fn ls(ctx: &Ctx, config: &ConfigFile) -> Result<()> {
             vec![
                 Cell::new(context.name),
                 Cell::raw(if context.current { "*" } else { "" }, context.current),
-                context.account.as_ref().map_or_else(|| Cell::empty(theme), Cell::new),
+                Cell::optional(context.account.as_ref(), theme),
                 Cell::new(servers.join(",")),
             ]
         });

@@ -35,10 +35,8 @@ async fn rm_snapshot(ctx: &Ctx, args: &RmArgs, grain: &Name, snapshot: &str) -> 
         return grain::show_plan(ctx, &plan);
     }
     if !args.yes {
-        let clock = ctx.clock();
-        let steps: Vec<String> = plan.steps.iter().map(|step| clock.localize(step)).collect();
-        let question = format!("This cannot be undone: {}.", steps.join(", "));
-        grain::confirm(ctx, &question, snapshot)?;
+        let steps = ctx.clock().localize(&plan.steps.join(", "));
+        grain::confirm(ctx, &format!("This cannot be undone: {steps}."), snapshot)?;
     }
     grain::accept_not_found(ctx.client.send(&call).await)?;
     ctx.print.note(&format!("snapshot {snapshot} of {grain} is permanently deleted"));

@@ -12,8 +12,8 @@ use crate::failure::Result;
 pub(crate) async fn rename(ctx: &Ctx, args: &RenameArgs) -> Result<()> {
     let (from, to) = (&args.grain.grain, &args.new);
     let call = ApiCall::post(&["grains", from.as_str(), "rename"]);
-    let answer = ctx.client.send_for_json(&call.json(&RenameBody { name: to.clone() })).await;
-    let view: GrainView = ctx.with_name_hint(answer, &[(GRAIN, from)]).await?;
+    let call = call.json(&RenameBody { name: to.clone() });
+    let view: GrainView = ctx.json_about(GRAIN, from, &call).await?;
     if !ctx.is_for_people() {
         return grain::show_one(ctx, &view);
     }

@@ -64,10 +64,8 @@ pub(super) async fn select(ctx: &Ctx, grain: &Name, text: &str) -> Result<String
     }
     let clock = ctx.clock();
     let until = clock.parse_time(text).map(|period| *period.end()).ok_or_else(|| {
-        CommandFailure::Usage {
-            message: format!("`{text}` is neither a snapshot nor a time"),
-            hint: Some("write a time as `14:00` or `2026-11-20 14:00`".to_owned()),
-        }
+        let hint = "write a time as `14:00` or `2026-11-20 14:00`";
+        CommandFailure::usage_with_hint(format!("`{text}` is neither a snapshot nor a time"), hint)
     })?;
     let call = ApiCall::get(&["grains", grain.as_str(), "snapshots"]).query("snapshot", until);
     let view: SnapshotsView = ctx.json_about(GRAIN, grain, &call).await?;

@@ -138,9 +138,9 @@ async fn release(ctx: &Ctx, args: &VolumeReleaseArgs) -> Result<()> {
     if args.dry_run {
         return grain::show_plan(ctx, &plan);
     }
-    let steps: Vec<String> = plan.steps.iter().map(|step| ctx.clock().localize(step)).collect();
     if !args.yes {
-        grain::confirm(ctx, &format!("The steps are: {}.", steps.join("; ")), name.as_str())?;
+        let steps = ctx.clock().localize(&plan.steps.join("; "));
+        grain::confirm(ctx, &format!("The steps are: {steps}."), name.as_str())?;
     }
     let call = call.send_at_most_once().with_limit(RELEASE_LIMIT);
     let done: DryRun = ctx.client.send_for_json(&call).await?;

@@ -77,11 +77,10 @@ pub(crate) fn grid(grains: &[AvailabilityView], clock: &LocalClock, theme: Theme
 
 /// Returns the table of outages or stops.
 pub(crate) fn outages(outages: &[OutageView], clock: &LocalClock, theme: Theme) -> Grid {
-    let time = |at| Cell::raw(clock.format_time(at), at);
     let row = |outage: &OutageView| {
         vec![
-            time(outage.begin),
-            outage.end.map_or_else(|| Cell::empty(theme), time),
+            Cell::time(Some(outage.begin), clock, theme),
+            Cell::time(outage.end, clock, theme),
             at_most(outage.duration_ms),
             Cell::new(outage.cause.to_string()),
             at_most(outage.data_loss_ms),
