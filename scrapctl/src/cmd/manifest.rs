@@ -6,7 +6,6 @@ use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::operation::OperationState;
 use scrap_schema::spec::Labels;
-use scrap_schema::spec::app::PrivateValues;
 
 use super::data::bound::{self, FirstData};
 use super::{Ctx, app, changed_grain, compose, exit_status, operation, show};
@@ -55,10 +54,10 @@ pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<()> {
 
 /// Applies manifests and projects in one change, and waits for its operations.
 pub(super) async fn submit(ctx: &Ctx, sources: &Sources, options: &Options) -> Result<()> {
-    let Request { call, notices, data, projects, .. } =
+    let Request { call, notices, data, projects } =
         request(ctx, sources, options, options.dry_run).await?;
     let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
-    for project in projects.iter().filter(|_| !options.dry_run) {
+    for (project, _) in projects.iter().filter(|_| !options.dry_run) {
         compose::source::store(ctx, project).await;
     }
     for first in data {
@@ -141,10 +140,10 @@ pub(super) async fn plan(
     sources: &Sources,
     options: &Options,
 ) -> Result<(ApplyView, Vec<String>)> {
-    let Request { call, notices, secrets, .. } = request(ctx, sources, options, true).await?;
+    let Request { call, notices, projects, .. } = request(ctx, sources, options, true).await?;
     let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
-    for (manifest, values) in &secrets {
-        app::add_edits(ctx, &mut applied, manifest, values).await;
+    for (project, manifest) in &projects {
+        app::add_edits(ctx, &mut applied, manifest, &project.private).await;
     }
     Ok((applied, notices))
 }
@@ -163,25 +162,23 @@ pub(crate) async fn diff(ctx: &Ctx, files: &FilesArgs) -> Result<()> {
     exit_status(applied.changed)
 }
 
-/// The call that applies some files, with the notices and the secrets of the compose projects among them.
+/// The call that applies some files, with the compose projects among them and their notices.
 struct Request {
     call: ApiCall,
     notices: Vec<String>,
-    secrets: Vec<(Manifest, PrivateValues)>,
     data: Vec<FirstData>,
-    projects: Vec<Project>,
+    projects: Vec<(Project, Manifest)>,
 }
 
 /// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
 async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) -> Result<Request> {
     let mut manifests = sources.manifests.clone();
-    let (mut secrets, mut notices, mut projects, mut data) = (vec![], vec![], vec![], vec![]);
+    let (mut notices, mut projects, mut data) = (vec![], vec![], vec![]);
     for local in &sources.projects {
         let (project, manifest) = compose::read_for_cluster(ctx, local, options.replace).await?;
         notices.extend(project.notices.iter().map(ToString::to_string));
-        secrets.push((manifest.clone(), project.private.clone()));
-        projects.push((&local.folder, project));
-        manifests.push(manifest);
+        manifests.push(manifest.clone());
+        projects.push((project, manifest));
     }
     for manifest in &mut manifests {
         if let ManifestKind::Grain(spec) = &mut manifest.kind {
@@ -191,18 +188,16 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
         }
         app::pin_images(ctx, manifest, !is_dry).await?;
     }
-    for (manifest, (folder, project)) in
-        manifests.iter_mut().skip(sources.manifests.len()).zip(&projects)
-    {
-        data.extend(bound::prepare(ctx, (folder, project), manifest, is_dry).await?);
+    let composed = manifests.iter_mut().skip(sources.manifests.len());
+    for ((manifest, local), (project, _)) in composed.zip(&sources.projects).zip(&projects) {
+        data.extend(bound::prepare(ctx, (&local.folder, project), manifest, is_dry).await?);
     }
-    for (manifest, values) in secrets.iter().filter(|_| !is_dry) {
-        app::store_secret(ctx, manifest, values).await?;
+    for (project, manifest) in projects.iter().filter(|_| !is_dry) {
+        app::store_secret(ctx, manifest, &project.private).await?;
     }
     let call = ApiCall::post(&["apply"]).json(&manifests).query_if("prune", options.prune.as_ref());
     let call = call.query_if("checkIndex", options.check_index).flag("dryRun", is_dry);
-    let projects = projects.into_iter().map(|(_, project)| project).collect();
-    Ok(Request { call, notices, secrets, data, projects })
+    Ok(Request { call, notices, data, projects })
 }
 
 #[cfg(test)]
