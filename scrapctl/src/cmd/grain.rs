@@ -298,31 +298,22 @@ pub(crate) async fn place(ctx: &Ctx, args: &PlaceArgs) -> Result<()> {
 
 /// Moves a grain to another node.
 pub(crate) async fn migrate(ctx: &Ctx, args: MigrateArgs) -> Result<()> {
-    let grain = args.grain.grain;
-    let (leave_child_datasets, dry_run) = (args.leave_child_datasets, args.dry_run);
-    let body = MigrateBody { to: args.to.clone(), leave_child_datasets, dry_run };
+    let MigrateArgs { grain, to, leave_child_datasets, dry_run, wait, .. } = args;
+    let (grain, body) = (grain.grain, MigrateBody { to, leave_child_datasets, dry_run });
     let call = ApiCall::post(&["grains", grain.as_str(), "migrate"]).json(&body);
-    let names = named_objects(&grain, args.to.as_ref());
-    start_or_plan(ctx, &call, args.dry_run, &names, args.wait).await
+    start_or_plan(ctx, &call, dry_run, &named_objects(&grain, body.to.as_ref()), wait).await
 }
 
 /// Starts a grain from a copy on another node.
 pub(crate) async fn failover(ctx: &Ctx, args: FailoverArgs) -> Result<()> {
-    let grain = args.grain.grain;
-    let body = FailoverBody {
-        to: args.to.clone(),
-        accept_loss: args.accept_loss,
-        owner_is_off: args.owner_is_off,
-        dry_run: args.dry_run,
-    };
+    let FailoverArgs { grain, to, accept_loss, owner_is_off, dry_run, wait, .. } = args;
+    let (grain, body) = (grain.grain, FailoverBody { to, accept_loss, owner_is_off, dry_run });
     let call = ApiCall::post(&["grains", grain.as_str(), "failover"]).json(&body);
-    let names = named_objects(&grain, args.to.as_ref());
-    start_or_plan(ctx, &call, args.dry_run, &names, args.wait).await
+    start_or_plan(ctx, &call, dry_run, &named_objects(&grain, body.to.as_ref()), wait).await
 }
 
 fn named_objects<'a>(grain: &'a Name, to: Option<&'a Name>) -> Vec<(Noun, &'a Name)> {
-    let to = to.into_iter().map(|node| (NODE, node));
-    to.chain([(GRAIN, grain)]).rev().collect()
+    [(GRAIN, grain)].into_iter().chain(to.map(|node| (NODE, node))).collect()
 }
 
 /// Starts an operation and follows it until it ends, or shows the plan of a dry run.
