@@ -165,17 +165,17 @@ pub fn failover(view: PlannerInput<'_>, grain: &Grain, work: &Work) -> DryRun {
     }
     let view = PlannerInput { cluster: &after, ..view };
     let loads = Loads::of(&after, view.observed, None);
-    let (promotions, held) = match failover::choose_all(view, grain, &loads) {
-        Ok(promotions) => (promotions, None),
+    let (promotions, verdict) = match failover::choose_all(view, grain, &loads) {
+        Ok(promotions) => (promotions, DryRun::default()),
         Err(reason) => {
             let held = Blocked { subject: Subject::Grain(grain.id), reason };
+            // A requested failover waits while it is blocked, unless the leader fails it.
+            let waits = failover::fail_refused_operation(view, grain, &held).is_none();
+            let hint = held.hint(&after);
+            let refused = DryRun { hint, waits, ..DryRun::refused(held.reason) };
             match failover::all_within_any_limit(view, grain, &loads) {
-                Some(promotions) => (promotions, Some(held)),
-                None => {
-                    let hint = held.hint(&after);
-                    let waits = failover_waits(view, grain, &held);
-                    return DryRun { hint, waits, ..DryRun::refused(held.reason) };
-                }
+                Some(promotions) => (promotions, refused),
+                None => return refused,
             }
         }
     };
@@ -184,10 +184,7 @@ pub fn failover(view: PlannerInput<'_>, grain: &Grain, work: &Work) -> DryRun {
         .into_iter()
         .map(|(_, copy)| copy.loss)
         .reduce(|one, other| common_limit(&one, &other));
-    let hint = held.as_ref().and_then(|held| held.hint(&after));
-    let waits = held.as_ref().is_some_and(|held| failover_waits(view, grain, held));
-    let refused = held.map(|held| held.reason.to_string());
-    DryRun { steps, loss, expected_downtime_ms: None, refused, waits, hint }
+    DryRun { steps, loss, ..verdict }
 }
 
 /// Describes the failover of a grain, or of a group with the loss of each member.
@@ -211,11 +208,6 @@ fn failover_steps(cluster: &Cluster, promotions: &Promotions<'_>, from: NodeId) 
     let left = promotions.iter().filter_map(|(grain, _)| data_left_behind(cluster, grain));
     steps.extend(left.map(|data| format!("leave {data}: it was never copied")));
     steps
-}
-
-/// Returns whether a requested failover waits while it is blocked. Otherwise it fails.
-fn failover_waits(view: PlannerInput<'_>, grain: &Grain, blocked: &Blocked) -> bool {
-    failover::fail_refused_operation(view, grain, blocked).is_none()
 }
 
 /// Ends the countdown of an unresponsive owner in this copy of the state. The real failover waits for the end of the
