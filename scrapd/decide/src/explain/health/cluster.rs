@@ -325,9 +325,7 @@ fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
 
 /// Describes the grains whose copies are missing or too old, with the reason of the first one.
 fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Option<Finding> {
-    let mut unprotected = Vec::new();
-    let mut nouns = std::collections::BTreeSet::new();
-    let mut first = None;
+    let mut failures: Vec<(&Grain, String)> = Vec::new();
     for (grain, state) in grains {
         // `unavailable_owner` describes lost grains, and a grain without data has nothing to lose.
         if *state == GrainState::Lost || !grain.has_dataset {
@@ -340,20 +338,17 @@ fn unprotected_grains(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) ->
                 // Notices describe the other reasons.
                 && condition.severity > Some(Severity::Info)
         });
-        if let Some(condition) = failed {
-            unprotected.push(grain.name.to_string());
-            nouns.insert(grain.noun());
-            first.get_or_insert(condition.message);
-        }
+        failures.extend(failed.map(|condition| (*grain, condition.message)));
     }
+    let (first, why) = failures.first()?;
+    let mut unprotected: Vec<&Name> = failures.iter().map(|(grain, _)| &grain.name).collect();
     unprotected.sort();
-    let why = first?;
     let text = match unprotected.as_slice() {
         [only] => format!("grain {only} does not meet its policy: {why}"),
         all => {
-            let grains = match nouns.first().filter(|_| nouns.len() == 1) {
-                Some(noun) => count(all.len(), noun),
-                None => format!("{} grains and volumes", all.len()),
+            let grains = match failures.iter().all(|(grain, _)| grain.noun() == first.noun()) {
+                true => count(all.len(), first.noun()),
+                false => format!("{} grains and volumes", all.len()),
             };
             format!("{grains} do not meet their policies: {}", names(all))
         }

@@ -42,11 +42,11 @@ pub fn lacks_only_nodes(input: &ViewInput<'_>, blocked: &Blocked) -> bool {
 /// Returns a finding for each reason why grains have fewer copies than usual although nothing has failed.
 pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let (mut unwanted, mut without, mut fewer) = (Vec::new(), Vec::new(), Vec::new());
-    let mut stranded: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut stranded: BTreeMap<String, Vec<&Grain>> = BTreeMap::new();
     for grain in input.cluster.live_grains().filter(|grain| grain.has_dataset) {
         if !grain.standbys.is_empty() && !runs_elsewhere(input.cluster, grain) {
             let needed = needed_node(input.cluster, grain);
-            stranded.entry(needed).or_default().push(grain.name.to_string());
+            stranded.entry(needed).or_default().push(grain);
         }
         let list = match (wanted(input, grain), possible(input, grain)) {
             (0, _) => &mut unwanted,
@@ -54,7 +54,7 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
             (required, nodes) if nodes < required => &mut fewer,
             _ => continue,
         };
-        list.push(grain.name.to_string());
+        list.push(grain);
     }
     let notices = [
         (
@@ -76,23 +76,17 @@ pub(super) fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
     let stranded = stranded.into_iter().filter_map(|(needed, grains)| {
         let what =
             format!("no failover, because the other nodes can only store copies: add {needed}");
-        notice(FindingCode::NoOtherNodeCanRun, "grain", grains, &what)
+        notice(FindingCode::NoOtherNodeCanRun, "grain", &grains, &what)
     });
-    notices
-        .into_iter()
-        .flat_map(|(code, all, what)| {
-            let is_volume = |name: &String| {
-                name.parse().is_ok_and(|it| input.cluster.volume_named(&it).is_some())
-            };
-            let (volumes, grains) = all.into_iter().partition(is_volume);
-            [notice(code.clone(), "grain", grains, what), notice(code, "volume", volumes, what)]
-        })
-        .flatten()
-        .chain(stranded)
-        .collect()
+    let notices = notices.into_iter().flat_map(|(code, all, what)| {
+        let (volumes, grains): (Vec<&Grain>, _) = all.into_iter().partition(|it| it.is_volume());
+        [notice(code.clone(), "grain", &grains, what), notice(code, "volume", &volumes, what)]
+    });
+    notices.flatten().chain(stranded).collect()
 }
 
-fn notice(code: FindingCode, noun: &str, mut grains: Vec<String>, what: &str) -> Option<Finding> {
+fn notice(code: FindingCode, noun: &str, grains: &[&Grain], what: &str) -> Option<Finding> {
+    let mut grains = Vec::from_iter(grains.iter().map(|grain| &grain.name));
     grains.sort();
     let plural = match grains.len() {
         0 => return None,
