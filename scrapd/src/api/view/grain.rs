@@ -107,7 +107,7 @@ fn status(input: &ViewInput<'_>, grain: &Grain) -> GrainStatus {
             .collect(),
         devices: device_views(input.cluster, grain),
         outlook: outlook(input, grain),
-        waiting: input.blocked_grain(grain.id, grain.operation).map(|held| blocked(input, held)),
+        waiting: input.blocked_grain(grain).map(|held| blocked(input, held)),
         operation: grain.operation,
         snapshots: grain.snapshots.clone(),
         backups: grain_backups(input, grain),

@@ -313,8 +313,7 @@ fn replicated_condition(input: &ViewInput<'_>, grain: &Grain) -> ConditionResult
             true => (Reason::TooFewCopies, "available"),
             false => (Reason::FirstCopyUnderWay, "complete"),
         };
-        let held = input.blocked_grain(grain.id, grain.operation);
-        let held = held.map(|held| {
+        let held = input.blocked_grain(grain).map(|held| {
             // The text of this reason begins with the same numbers.
             if let BlockedReason::TooFewCopies { refusals, .. } = &held.reason {
                 refusals.clone()

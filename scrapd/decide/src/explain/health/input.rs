@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
+use scrap_schema::id::{Name, NodeId};
 use scrap_schema::node::{GrainReport, RunReport};
 use scrap_schema::time::Now;
 use scrap_schema::unit::Span;
@@ -153,13 +153,9 @@ impl<'a> ViewInput<'a> {
 
     /// Returns the blocked work on a grain or on its operation. Stuck work is preferred.
     #[must_use]
-    pub fn blocked_grain(
-        &self,
-        grain: GrainId,
-        operation: Option<OperationId>,
-    ) -> Option<&Blocked> {
-        let grain = self.blocked(Subject::Grain(grain));
-        let operation = operation.and_then(|operation| self.blocked(Subject::Operation(operation)));
+    pub fn blocked_grain(&self, grain: &Grain) -> Option<&Blocked> {
+        let operation = grain.operation.and_then(|it| self.blocked(Subject::Operation(it)));
+        let grain = self.blocked(Subject::Grain(grain.id));
         let stuck = |waiting: &&Blocked| is_stuck(&waiting.reason);
         grain.filter(stuck).or(operation.filter(stuck)).or(grain).or(operation)
     }
@@ -179,8 +175,7 @@ impl<'a> ViewInput<'a> {
     /// Returns whether a node that can take the grain over has all its acknowledged writes.
     #[must_use]
     pub fn has_sync_copy(&self, grain: &Grain) -> bool {
-        let can_take_over =
-            |copy| self.is_online(copy) && crate::placement::can_run(self.cluster, grain, copy);
+        let can_take_over = |copy| self.is_online(copy) && can_run(self.cluster, grain, copy);
         let is_beside = |it: &&Grain| it.sync.copy.is_none() || it.sync.copy == grain.sync.copy;
         grain.sync.copy.is_some_and(can_take_over)
             && self.cluster.group_of(grain).iter().all(is_beside)
