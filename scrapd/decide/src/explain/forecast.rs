@@ -126,7 +126,7 @@ pub fn zones(cluster: &Cluster) -> BTreeSet<&String> {
 pub fn forecast_all(input: ForecastInput<'_>) -> Vec<Forecast> {
     let cluster = input.cluster;
     let is_online = |node: &&Node| node.liveness.is_online();
-    let nodes = cluster.nodes.values().filter(is_online).map(|it| Failure::Node(it.name.clone()));
+    let nodes = cluster.online_nodes().map(|it| Failure::Node(it.name.clone()));
     let zones = zones(cluster).into_iter().cloned().map(Failure::Zone).filter(|zone| {
         zone.nodes(cluster).filter(is_online).count() > 1
             && zone.nodes(cluster).count() < cluster.present_nodes().count()
@@ -196,8 +196,8 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
             grains.push(GrainForecast { outcome, breaks_policy: false, ..down(other) });
         }
     }
-    let is_spare = |node: &&Node| node.role == NodeRole::Data && node.liveness.is_online();
-    let spare = cluster.nodes.values().filter(is_spare).filter(|it| !lost.contains(&it.id));
+    let spare =
+        cluster.online_nodes().filter(|it| it.role == NodeRole::Data && !lost.contains(&it.id));
     if keeps_quorum && spare.count() > 1 {
         let note = "a new copy begins a minute after the failure, if a node has room for it";
         let silent = grains.iter_mut().filter(|grain| grain.outcome == ForecastOutcome::Silent);

@@ -35,8 +35,7 @@ pub fn sorted_names(input: &ViewInput<'_>, wanted: impl Fn(&Grain) -> bool) -> V
 pub fn disarming(input: &ViewInput<'_>) -> Vec<Name> {
     let still = |grain: &Grain| {
         let Some(owner) = grain.owner.filter(|owner| input.is_online(*owner)) else { return false };
-        let report = input.observed.report(owner, grain.id);
-        let run = report.and_then(|report| report.run.as_ref());
+        let run = input.owner_report(grain).and_then(|report| report.run.as_ref());
         // Only the leader has the reports of the nodes.
         let is_unknown = input.raft.leads && !input.observed.has_full_report(owner);
         !input.cluster.needs_lease(grain)

@@ -17,7 +17,7 @@ pub fn limits_error(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
     if !is_limited_program || !grain.should_run() {
         return None;
     }
-    let owner = input.cluster.nodes.get(&grain.owner?)?;
+    let owner = input.cluster.owner_of(grain)?;
     let version = &owner.facts.version;
     if DaemonVersion::parse(version) < Some(DaemonVersion::V0_1_1) {
         return Some(format!("scrapd {version} on node {} limits only containers", owner.name));

@@ -124,16 +124,9 @@ pub(super) fn apply_notes(
     items: &[ApplyItem],
     GrainDefinition { name, spec, .. }: &GrainDefinition,
 ) -> Vec<String> {
-    let old =
-        before.grain_named(name).map(|it| (&it.spec.program().tunnel, &it.spec.program().network));
-    let Some(tunnel) = spec
-        .program()
-        .tunnel
-        .as_ref()
-        .filter(|_| old != Some((&spec.program().tunnel, &spec.program().network)))
-    else {
-        return Vec::new();
-    };
+    let (old, new) = (before.grain_named(name).map(Grain::program), spec.program());
+    let is_same = old.is_some_and(|old| old.tunnel == new.tunnel && old.network == new.network);
+    let Some(tunnel) = new.tunnel.as_ref().filter(|_| !is_same) else { return Vec::new() };
     let host = tunnel.endpoint.host();
     let is_applied = |name: &Name| {
         items

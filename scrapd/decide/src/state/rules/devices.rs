@@ -132,11 +132,9 @@ pub(crate) fn failover_obstacle(cluster: &Cluster, grain: &Grain) -> Option<Stri
 
 /// Returns how to give a grain the device or the directory that no node has for it.
 pub(crate) fn offer_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
-    let nodes = || cluster.nodes.keys().copied().filter(|node| cluster.is_online(*node));
     let has = |wanted: &GrainDevice| {
-        nodes()
-            .filter_map(|it| NodeDevices::of(cluster, it))
-            .any(|it| it.find(Some(grain), wanted).is_ok())
+        let mut nodes = cluster.online_nodes().filter_map(|it| NodeDevices::of(cluster, it.id));
+        nodes.any(|it| it.find(Some(grain), wanted).is_ok())
     };
     if let Some(wanted) = grain.program().devices.iter().find(|it| !it.optional && !has(it)) {
         let source = &wanted.source;
@@ -144,12 +142,7 @@ pub(crate) fn offer_hint(cluster: &Cluster, grain: &Grain) -> Option<String> {
             "plug {source} into a node, or stop the grain that has it; `scrapctl node devices` lists the devices, and their names that hold on every node"
         ));
     }
-    let is_offered = |name| {
-        cluster
-            .nodes
-            .values()
-            .any(|it| it.liveness.is_online() && it.offer.directories.contains(name))
-    };
+    let is_offered = |name| cluster.online_nodes().any(|it| it.offer.directories.contains(name));
     let name = grain.spec.directories().find(|name| !is_offered(*name))?;
     Some(format!(
         "a node has to mount it, and to name it: `{name} = \"PATH\"` under `[directories]` in its scrapd.toml"
