@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::api::{ClusterHealth, GrainState};
-use scrap_schema::codes::{ConditionType, Finding, FindingCode, Values};
+use scrap_schema::codes::{ConditionType, Finding, FindingCode};
 use scrap_schema::event::Severity;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::operation::Operation;
@@ -40,8 +40,6 @@ pub struct ClusterStatus {
 
 /// Time after which a grain that a migration has stopped counts as down.
 const LONG_DOWNTIME: Span = Span::from_secs(15);
-/// From this share of its disk limit on, a grain is reported.
-const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// Returns the health of the cluster.
 #[must_use]
@@ -152,7 +150,6 @@ fn reasons(input: &ViewInput<'_>, grains: &[(&Grain, GrainState)]) -> Vec<Findin
     }
     reasons.extend(input.cluster.operations.values().filter_map(|it| stalled_operation(input, it)));
     for (grain, _) in grains {
-        reasons.extend(quota_warning(input, grain));
         reasons.extend(super::sizes::warnings(input, grain));
         reasons.extend(super::shared::missing_device(input, grain));
         reasons.extend(super::budget::budget_warning(input, grain));
@@ -298,29 +295,6 @@ fn stalled_operation(input: &ViewInput<'_>, operation: &Operation) -> Option<Fin
     }
     let about = subjects("operations", [operation.id]);
     Some(Finding::new(FindingCode::OperationStalled, about, text).since(last.began))
-}
-
-/// Describes a grain whose files take nearly all the space that its spec grants, or more: not every backend can limit a
-/// grain.
-fn quota_warning(input: &ViewInput<'_>, grain: &Grain) -> Option<Finding> {
-    let data = input.owner_report(grain)?.data.as_ref()?;
-    let (name, used, granted) = (&grain.name, data.live(), grain.spec.resources.disk);
-    let (used_text, granted_text) = (used.rounded(), granted.rounded());
-    let text = if granted.0 == 0 {
-        return None;
-    } else if used > granted {
-        format!("grain {name} has {used_text} of data, more than its quota of {granted_text}")
-    } else if data.live.is_some() && used.0 >= granted.0 / 100 * NEARLY_FULL_PERCENT {
-        format!(
-            "grain {name} uses {used_text} of its {granted_text} of disk: its writes fail when this is full"
-        )
-    } else {
-        return None;
-    };
-    let values = Values { bytes: Some(used), ..Values::default() };
-    let finding = about_grain(FindingCode::GrainDiskFull, grain, text);
-    let hint = grain.is_volume().then(|| format!("raise its `size`: scrapctl edit volume {name}"));
-    Some(Finding { values, hint: hint.or(finding.hint), ..finding })
 }
 
 /// Describes the grains whose copies are missing or too old, with the reason of the first one.
