@@ -18,18 +18,15 @@ pub(crate) const UNKNOWN_LOSS: Span = Span::from_secs(365 * 24 * 3600);
 /// may start a failover.
 #[must_use]
 pub fn too_many_nodes_silent(cluster: &Cluster) -> Option<(usize, usize)> {
-    let data = cluster.members().filter(|node| node.role == NodeRole::Data);
-    let (mut all, mut silent) = (0_usize, 0_usize);
-    for node in data {
-        all = all.saturating_add(1);
-        match node.liveness {
-            // An operator has checked this node, so it indicates nothing about the network or the power.
-            Liveness::Suspect { .. } | Liveness::Fenced { .. }
-                if node.off.as_ref().is_some_and(|off| off.by.is_person()) => {}
-            Liveness::Suspect { .. } | Liveness::Fenced { .. } => silent = silent.saturating_add(1),
-            Liveness::Joining | Liveness::Online | Liveness::ShutDown { .. } => (),
+    let data = || cluster.members().filter(|node| node.role == NodeRole::Data);
+    let silent = data().filter(|node| match node.liveness {
+        // A node that an operator has checked indicates nothing about the network or the power.
+        Liveness::Suspect { .. } | Liveness::Fenced { .. } => {
+            node.off.as_ref().is_none_or(|off| !off.by.is_person())
         }
-    }
+        Liveness::Joining | Liveness::Online | Liveness::ShutDown { .. } => false,
+    });
+    let (silent, all) = (silent.count(), data().count());
     (silent.saturating_mul(2) > all && !mutant::is(Mutant::NoSilentNodeLimit))
         .then_some((silent, all))
 }
