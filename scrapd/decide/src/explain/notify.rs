@@ -146,11 +146,11 @@ impl Watch {
             !ended.contains(&open) && !begun.iter().any(|it| is_same(it, open))
         });
         next.open.extend(begun.iter().map(|it| (message::shortened(it), now.wall)));
-        next.open.extend(events.iter().filter_map(|it| late_start(input, it.0, &begun)));
+        let failovers = events.iter().filter(|it| it.0.code == Some(EventCode::GrainFailedOver));
+        next.open.extend(failovers.clone().filter_map(|it| late_start(input, it.0, &begun)));
         let mut known = problems.iter().chain(record.open.iter().map(|it| &it.0));
         let has_offline_node = known.any(|it| family(&it.code) == FindingCode::NodeDown);
-        let explained: Vec<String> =
-            events.iter().flat_map(|it| subjects_of_failover(it.0)).collect();
+        let explained: Vec<String> = failovers.flat_map(|it| subjects_of_failover(it.0)).collect();
         let line_of = |line: fn(&ViewInput<'_>, &Finding) -> Line, problem: &Finding| {
             let is_explained = [FindingCode::NodeDown, FindingCode::GrainStarting]
                 .contains(&problem.code)
@@ -174,26 +174,19 @@ impl Watch {
 /// Returns the grain of a failover, and the node that it has left.
 fn subjects_of_failover(event: &Event) -> impl Iterator<Item = String> {
     let node = event.values.from.iter().map(|it| format!("nodes/{it}"));
-    event
-        .subject
-        .iter()
-        .cloned()
-        .chain(node)
-        .filter(|_| event.code == Some(EventCode::GrainFailedOver))
+    event.subject.iter().cloned().chain(node)
 }
 
 /// Returns the problem whose end reports that a grain is back, if it does not run yet after its failover.
 fn late_start(
     input: &ViewInput<'_>,
-    event: &Event,
+    failover: &Event,
     begun: &[&Finding],
 ) -> Option<(Finding, Timestamp)> {
-    let grain = input.cluster.grains.get(&event.grain?)?;
+    let grain = input.cluster.grains.get(&failover.grain?)?;
     let subjects = vec![format!("grains/{}", grain.name)];
     let problem = Finding::new(FindingCode::GrainStarting, subjects, String::new());
-    let is_late = event.code == Some(EventCode::GrainFailedOver)
-        && line::awaits_start(grain)
-        && !begun.iter().any(|it| is_same(it, &problem));
+    let is_late = line::awaits_start(grain) && !begun.iter().any(|it| is_same(it, &problem));
     is_late.then_some((problem, input.now.wall))
 }
 
