@@ -26,12 +26,13 @@ mod start;
 mod work;
 
 pub(crate) use start::start_result;
-use work::flatten_task_result;
 
 /// Longest path of a Unix socket. The supported systems allow at least 104 bytes.
 const SOCKET_MAX: usize = 100;
 /// Reserved for `/<grain>/sock`.
 const SOCKET_REST: usize = 32;
+/// Describes the failure of a task that was cancelled or has panicked.
+pub(crate) const ABORTED: &str = "the task was aborted";
 
 pub(crate) type GrainLock = Arc<tokio::sync::Mutex<()>>;
 
@@ -208,7 +209,7 @@ impl Keepers {
 
     async fn read_record(&self, grain: GrainId) -> CauseResult<StoredRecord> {
         let folder = self.folder(grain);
-        flatten_task_result(tokio::task::spawn_blocking(move || read_record(&folder)).await)
+        blocking_step(ABORTED, move || Ok(read_record(&folder))).await?
     }
 
     /// Reads the record of a grain and checks whether its keeper is alive.

@@ -11,7 +11,9 @@ use scrap_schema::unit::Span;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use super::{GrainRunState, Keepers, StoredRecord, blocking_step, call, io_cause, runtime_error};
+use super::{
+    ABORTED, GrainRunState, Keepers, StoredRecord, blocking_step, call, io_cause, runtime_error,
+};
 use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperStatus};
 use crate::{
     CauseResult, Instance, InstanceState, Listing, LogChunk, RuntimeCause, RuntimeError, Start,
@@ -159,7 +161,7 @@ impl Keepers {
             let _guard = guard;
             work.await
         });
-        flatten_task_result(task.await)
+        task.await.map_err(|error| io_cause(ABORTED, std::io::Error::other(error)))?
     }
 
     /// Sends a request to the keeper of a grain and returns its answer.
@@ -278,12 +280,4 @@ impl Keepers {
         let removed = ignore_not_found(tokio::fs::remove_dir_all(&folder).await);
         removed.map_err(|error| io_cause(format!("cannot remove {}", folder.display()), error))
     }
-}
-
-/// Returns the result of a task, or an error if it was cancelled or has panicked.
-pub(super) fn flatten_task_result<T>(
-    joined: Result<CauseResult<T>, tokio::task::JoinError>,
-) -> CauseResult<T> {
-    joined
-        .unwrap_or_else(|error| Err(io_cause("the task was aborted", std::io::Error::other(error))))
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Containers, idmap, rootfs, supervisor};
 use crate::file_copy::{AT_REST, FileCopy};
-use crate::keepers::{Keepers, blocking_step, exec, io_cause};
+use crate::keepers::{ABORTED, Keepers, blocking_step, exec, io_cause};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Device, Exec, ExecChild, InstanceState, Listener, Listing, RuntimeCause,
@@ -27,13 +27,6 @@ use crate::{
 const FREEZE: Duration = Duration::from_secs(10);
 /// The file that dpkg and apt lock while they change packages.
 const DPKG_LOCK: &str = "/var/lib/dpkg/lock-frontend";
-
-/// Runs work on a tree, which returns its own causes, on a thread that may block.
-async fn blocking_on_tree(
-    work: impl FnOnce() -> CauseResult<()> + Send + 'static,
-) -> CauseResult<()> {
-    blocking_step("the task was aborted", move || Ok(work())).await?
-}
 
 impl Sandbox for Containers {
     fn keepers(&self) -> &Arc<Keepers> {
@@ -97,12 +90,12 @@ impl Sandbox for Containers {
 
     async fn prepare(&self, grain: GrainId, data: &Path, ids: IdRange) -> CauseResult<()> {
         let folder = data.to_owned();
-        blocking_on_tree(move || idmap::map_owners(&folder, grain, ids)).await
+        blocking_step(ABORTED, move || Ok(idmap::map_owners(&folder, grain, ids))).await?
     }
 
     async fn record_attributes(&self, template: &Path, users: u32) -> CauseResult<()> {
         let folder = template.to_owned();
-        blocking_on_tree(move || idmap::record_attributes(&folder, users)).await
+        blocking_step(ABORTED, move || Ok(idmap::record_attributes(&folder, users))).await?
     }
 
     async fn console(&self, grain: GrainId, window: Window) -> CauseResult<ExecChild> {

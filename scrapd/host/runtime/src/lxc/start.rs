@@ -16,7 +16,7 @@ use super::config::{Description, is_in_run};
 use super::stage::Stage;
 use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperStatus, SystemOrder};
-use crate::keepers::{blocking, blocking_step, call, io_cause};
+use crate::keepers::{blocking_step, call, io_cause};
 use crate::{CauseResult, InstanceState, Mount, RuntimeCause, Start, System, etc_files, mounts};
 
 /// Time limit for the start of an init.
@@ -156,8 +156,8 @@ impl Containers {
                 .map_err(|error| io_cause(format!("cannot mount {target}"), error))?;
         }
         let stage = self.stage(grain);
-        let staged = blocking(move || Ok(stage.create(&mut system).map(|()| system))).await;
-        let started = match staged.map_err(|error| io_cause("cannot prepare its mounts", error))? {
+        let create = move || Ok(stage.create(&mut system).map(|()| system));
+        let started = match blocking_step("cannot prepare its mounts", create).await? {
             Ok(system) => self.start_staged(start, &system).await,
             Err(cause) => Err(cause),
         };
@@ -257,10 +257,10 @@ impl Containers {
     /// Returns the init of a grain once it runs. Until then, its process still executes `lxc-start`.
     pub(super) async fn init(&self, record: &InstanceRecord) -> CauseResult<Option<Process>> {
         let (grain_processes, maker) = (record.grain_processes(), self.tools.start.clone());
-        let found = blocking(move || {
+        let found = blocking_step("cannot list the processes of the grain", move || {
             let init = grain_processes.init()?;
             Ok(init.filter(|init| rootfs::has_executed_init(*init, &maker)))
         });
-        found.await.map_err(|error| io_cause("cannot list the processes of the grain", error))
+        found.await
     }
 }

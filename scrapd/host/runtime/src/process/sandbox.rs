@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use super::Processes;
 use crate::file_copy::FileCopy;
 use crate::keeper::protocol::{KeeperOrder, KeeperRequest};
-use crate::keepers::{Keepers, blocking, blocking_step, exec, io_cause};
+use crate::keepers::{Keepers, blocking, blocking_step, exec};
 use crate::sandbox::Sandbox;
 use crate::{
     CauseResult, Exec, ExecChild, Listener, RuntimeCause, ServiceAction, ServiceState, Start,
@@ -71,13 +71,13 @@ impl Sandbox for Processes {
         }
         let limited = set_limits(groups.clone(), limits).await?;
         let processes = record.grain_processes();
-        let moved = blocking(move || {
+        let moved = blocking_step("cannot limit its processes", move || {
             programs::enter_all(&groups, || {
                 let members = processes.members()?;
                 Ok(members.iter().map(|member| member.pid).collect())
             })
         });
-        moved.await.map_err(|error| io_cause("cannot limit its processes", error))?;
+        moved.await?;
         match limited {
             MemoryLimit::Set => Ok(()),
             MemoryLimit::InUse(used) => Err(crate::memory_in_use(used, limits.memory)),
