@@ -75,14 +75,13 @@ pub(crate) async fn spawn(
     drop(command);
     let mut errno = [0; 4];
     let mut daemon_socket = UnixStream::from_std(daemon_socket)?;
-    match timeout(START_TIMEOUT, daemon_socket.read_exact(&mut errno)).await {
-        Ok(Ok(_)) => Err(std::io::Error::from_raw_os_error(i32::from_be_bytes(errno))),
+    match timeout(START_TIMEOUT, daemon_socket.read_exact(&mut errno)).await? {
+        Ok(_) => Err(std::io::Error::from_raw_os_error(i32::from_be_bytes(errno))),
         // Closed without data: the process has executed the program.
-        Ok(Err(error)) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
             Ok(ExecChild { child, terminal: Some(terminal) })
         }
-        Ok(Err(error)) => Err(error),
-        Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
+        Err(error) => Err(error),
     }
 }
 
@@ -126,8 +125,7 @@ pub(crate) async fn read_output(
         }
         std::io::Result::Ok((child.wait().await?, text))
     };
-    let answer = timeout(limit, answer).await;
-    let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    let answer = timeout(limit, answer).await.map_err(std::io::Error::from).flatten();
     let (status, text) = answer.map_err(|source| program_failed(command, source))?;
     Ok((status.success(), String::from_utf8_lossy(&text).into_owned()))
 }

@@ -64,9 +64,7 @@ impl Keepers {
         // Closes the daemon's copy of the keeper's end of the socket pair.
         drop(command);
         let send = async { exchange(UnixStream::from_std(daemon_socket)?, &order).await };
-        let answer = timeout(START_TIMEOUT, send).await;
-        let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-        match answer {
+        match timeout(START_TIMEOUT, send).await.map_err(std::io::Error::from).flatten() {
             Ok(reply) => start_result(reply),
             Err(error) => {
                 // Its program dies with it. The next check of its record cleans up the rest.

@@ -92,8 +92,7 @@ async fn run_parser() -> io::Result<()> {
         }
         child.wait_with_output().await
     };
-    let output =
-        timeout(LIMIT, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
+    let output = timeout(LIMIT, work).await??;
     if output.status.success() {
         return Ok(());
     }
