@@ -163,9 +163,17 @@ struct ActionError {
 
 type NamedResult = Result<Vec<Update>, ActionError>;
 
+/// Describes the failure of an action. The reason for a failed start does not repeat that it is a start.
 fn with_names(local: &LocalNode, result: ActionResult) -> NamedResult {
     result.map_err(|error| {
-        let (why, is_permanent) = describe_failure(error.as_ref());
+        let known = (error.downcast_ref::<RuntimeError>(), error.downcast_ref::<DatasetError>());
+        let (why, is_permanent) = match known {
+            (Some(RuntimeError { work: "start", cause, .. }), _) => {
+                (chain(cause), is_program_missing(cause))
+            }
+            (_, Some(DatasetError { cause: Cause::Adoption(why), .. })) => (why.clone(), true),
+            _ => (chain(error.as_ref()), false),
+        };
         ActionError { why: local.with_names(&why), is_permanent }
     })
 }
@@ -199,20 +207,6 @@ fn record_result(local: &LocalNode, lock: ActionLock, delivers: bool, result: Na
     // The deadlines are extended every second, and nothing else waits for that.
     if lock != ActionLock::Lease || !has_newest_deadline(local) {
         local.agent.wake();
-    }
-}
-
-/// Returns the reason of a failure, and whether every further attempt fails until the spec of the grain changes. The
-/// reason for a failed start does not repeat that it is a start.
-fn describe_failure(error: &(dyn std::error::Error + Send + Sync + 'static)) -> (String, bool) {
-    match error.downcast_ref::<RuntimeError>() {
-        Some(RuntimeError { work: "start", cause, .. }) => {
-            (chain(cause), is_program_missing(cause))
-        }
-        Some(_) | None => match error.downcast_ref::<DatasetError>() {
-            Some(DatasetError { cause: Cause::Adoption(why), .. }) => (why.clone(), true),
-            Some(_) | None => (chain(error), false),
-        },
     }
 }
 
