@@ -15,11 +15,10 @@ use scrap_decide::node::{Dirty, HostAction};
 use scrap_decide::replication::stream_priority;
 use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
-use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets, Frozen};
+use scrap_host::storage::datasets::{DatasetId, DatasetOptions, DatasetRole, Datasets};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, GrainId, NodeId, OperationId};
 use scrap_schema::snapshot::{Guid, Purpose, SnapshotName};
-use scrap_schema::time::BootTime;
 use scrap_schema::unit::Bytes;
 
 use super::gates;
@@ -81,7 +80,10 @@ pub async fn snapshots(
         }
         let ticket = ticket.map(|(guid, ticket)| Update::Ticket(grain, guid, ticket));
         let result = taken.map(|taken| {
-            snapshot_updates(grain, taken, probed).into_iter().chain(ticket).collect()
+            // The snapshot contains everything written until now. The next measurement finds later writes.
+            let dirty = Dirty { bytes: Bytes(0), at: taken.snapshot.created, probed };
+            let updates = [Update::Data(grain, Some(taken.dataset)), Update::Dirty(grain, dirty)];
+            updates.into_iter().chain(ticket).collect()
         });
         results.push((request, result.map_err(Into::into)));
     }
@@ -270,12 +272,6 @@ async fn restore_snapshot(
     let mut updates = read_dataset(host, grain).await?;
     updates.extend(measure_writes(host, grain).await?);
     Ok(updates)
-}
-
-fn snapshot_updates(grain: GrainId, taken: Frozen, probed: BootTime) -> Vec<Update> {
-    // The snapshot contains everything written until now. The next measurement finds later writes.
-    let dirty = Dirty { bytes: Bytes(0), at: taken.snapshot.created, probed };
-    vec![Update::Data(grain, Some(taken.dataset)), Update::Dirty(grain, dirty)]
 }
 
 async fn measure_writes(host: &Host, grain: GrainId) -> ActionResult {
