@@ -97,3 +97,23 @@ async fn node_without_a_vote_runs_its_grains_when_the_voter_is_confirmed_off() -
     assert!(cluster.api.orphans().await?.is_empty());
     cluster.end().await
 }
+
+#[tokio::test]
+async fn restart_of_the_only_voter_ends_a_confirmation() -> anyhow::Result<()> {
+    let mut cluster = LocalCluster::start(LocalClusterSpec::new(2)).await?;
+    cluster.node_mut("bob")?.kill9_with_grains()?;
+    cluster.wait_for_node_state("bob", NodeState::Fenced).await?;
+    let (path, body) = ("/v1/nodes/bob/confirm-off", json!({"by": "kim"}));
+    let node: NodeView = cluster.api.post(path, &body).await?;
+    assert!(node.status.off.is_some(), "{node:?}");
+
+    cluster.node_mut("ada")?.kill9_with_grains()?;
+    cluster.node_mut("ada")?.start()?;
+    wait_for(SOON, "node bob no longer counts as off", async || {
+        Ok(cluster.api.node("bob").await?.status.off.is_none().then_some(()))
+    })
+    .await?;
+    let node: NodeView = cluster.api.post(path, &body).await?;
+    assert!(node.status.off.is_some(), "{node:?}");
+    cluster.end().await
+}
