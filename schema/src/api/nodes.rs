@@ -70,7 +70,7 @@ pub struct NodeStatus {
     pub addresses: Addresses,
     /// Facts about the machine.
     pub facts: NodeFacts,
-    /// Resource usage. `null` if the leader has no report of the node yet.
+    /// Resource usage. `null` if the node is not online, or if the leader has no report of it yet.
     pub usage: Option<NodeUsage>,
     /// State of the storage. Absent if the leader has no report of the node yet.
     #[serde(skip_serializing_if = "Option::is_none", default)]

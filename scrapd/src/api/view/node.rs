@@ -46,7 +46,7 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         raft: raft(input, node.id).to_owned(),
         addresses: node.addresses.clone(),
         facts: node.facts.clone(),
-        usage: report.map(|report| report.usage),
+        usage: report.filter(|_| node.liveness.is_online()).map(|report| report.usage),
         pool: report.and_then(|report| report.pool.clone()),
         pools: report.into_iter().flat_map(|it| &it.pools).map(pool).collect(),
         disks: report.map(|report| report.disks.clone()).unwrap_or_default(),

@@ -2,11 +2,12 @@
 
 use expect_test::expect;
 use scrap_decide::leader::{Blocked, BlockedReason, Subject};
-use scrap_decide::state::cluster::Liveness;
+use scrap_decide::state::cluster::{Liveness, Node};
 use scrap_schema::api::{ClusterHealth, GrainState, NodeState};
 use scrap_schema::command::Command;
 use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::operation::Work;
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
 use super::*;
@@ -195,6 +196,18 @@ fn node_view_contains_state_role_and_grains() {
     let other = input.with_view_input(|sight| node(sight, &sight.cluster.nodes[&NodeId(2)]));
     assert_eq!((other.status.copies, other.status.usage), (vec!["web".parse().unwrap()], None));
     assert_eq!(other.status.raft, "voter");
+}
+
+#[test]
+fn node_that_is_not_online_has_no_usage() {
+    let input = Fixture::with_web();
+    let usage = |liveness| {
+        input.with_view_input(|sight| {
+            node(sight, &Node { liveness, ..sight.cluster.nodes[&NodeId(2)].clone() }).status.usage
+        })
+    };
+    assert!(usage(Liveness::Online).is_some());
+    assert_eq!(usage(Liveness::Fenced { last_contact: Timestamp::default() }), None);
 }
 
 #[test]
