@@ -87,9 +87,10 @@ impl ZfsStream {
         let message = tokio::spawn(async move {
             let mut message = Vec::new();
             if let Some(stderr) = stderr {
-                let (mut start, mut rest) = (stderr.take(STDERR_MAX), Vec::new());
+                let mut start = stderr.take(STDERR_MAX);
                 start.read_to_end(&mut message).await.ok();
-                start.into_inner().read_to_end(&mut rest).await.ok();
+                // The program would block on a full pipe.
+                tokio::io::copy(&mut start.into_inner(), &mut tokio::io::sink()).await.ok();
             }
             String::from_utf8_lossy(&message).into_owned()
         });
