@@ -32,14 +32,13 @@ where
     let Noun { word, plural } = K::NOUN;
     let call = ApiCall::get(&[plural]).query_if("selector", args.selector.as_ref());
     let all: Vec<K::View> = ctx.read(call.flag("trashed", args.trashed)).await?;
-    let command = if K::NOUN == GRAIN { "launch" } else { word };
+    let help =
+        if K::NOUN == GRAIN { "`scrapctl launch --help`" } else { "`scrapctl volume --help`" };
     let nothing = match (args.trashed, &args.selector) {
         (true, _) if K::NOUN == GRAIN => "the trash is empty".to_owned(),
         (true, _) => format!("no {word} is in the trash"),
         (false, Some(_)) => format!("no {word} matches the selector"),
-        (false, None) => {
-            format!("there are no {plural} yet; `scrapctl {command} --help` shows how to make one")
-        }
+        (false, None) => format!("there are no {plural} yet; {help} shows how to make one"),
     };
     let as_grains = || all.iter().cloned().map(Into::into).collect::<Vec<GrainView>>();
     let grid = |theme| match args.trashed {
