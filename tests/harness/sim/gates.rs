@@ -10,6 +10,7 @@ use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_decide::state::rules::sync_copy_after_stop;
 use scrap_schema::command::AssignCause;
 use scrap_schema::id::{GrainId, NodeId};
+use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Guid;
 use scrap_schema::time::BootTime;
 
@@ -201,7 +202,14 @@ impl Sim {
                 "grain {name} fails over before its synchronous copy knows that it has stopped"
             ));
         }
-        let is_promised = old.sync.copy.is_some() && old.operation.is_none();
+        // An operator accepts a loss for the whole group.
+        let accepts_loss = |member: &&Grain| {
+            let operation = member.operation.and_then(|id| before.operations.get(&id));
+            operation
+                .is_some_and(|it| matches!(it.work, Work::Failover { accept_loss: Some(_), .. }))
+        };
+        let is_accepted = old.operation.is_some() || before.group_of(old).iter().any(accepts_loss);
+        let is_promised = old.sync.copy.is_some() && !is_accepted;
         if lost > 0 && (is_reported || is_promised) {
             let name = self.name(grain);
             self.report_violation(format!(
