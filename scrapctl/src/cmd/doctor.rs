@@ -87,7 +87,7 @@ async fn of_status(ctx: &Ctx, node: &NodeView) -> Vec<CheckView> {
     let current = ctx.client.send_for_json::<NodeView>(&call).await.ok();
     let Some(status) = current.map(|it| it.status).filter(|it| it.usage.is_some()) else {
         let message =
-            "other firewalls were not checked, because no leader has a report of this node";
+            "other firewalls were not checked, because no leader has a current report of this node";
         return vec![Note.check("network", message, "`scrapctl status` shows why")];
     };
     let manual = "docs/networking.md#other-firewalls-on-the-node";
