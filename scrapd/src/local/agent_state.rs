@@ -87,6 +87,8 @@ pub struct AgentState {
     pub(crate) tunnels: BTreeMap<GrainId, Option<scrap_schema::tunnel::TunnelReport>>,
     /// For each grain, until when measurements have found no writes after a snapshot.
     pub(crate) clean_since: BTreeMap<GrainId, CleanSince>,
+    /// For each grain, when its newest snapshot became known.
+    newest_since: BTreeMap<GrainId, BootTime>,
     /// Until when the copies on this node are complete, as confirmed by their owners.
     pub(crate) confirmed: Confirmed,
     /// When the previous run of the daemon ended, if it ended cleanly.
@@ -200,6 +202,7 @@ impl AgentState {
     pub fn apply_update(&mut self, update: Update) {
         match update {
             Update::Data(grain, data) => self.update_data(grain, data),
+            Update::Listed(grain, data, began) => self.record_listed(grain, data, began),
             Update::Orphan(grain, epoch, Some(orphan)) => {
                 self.facts.discarded.remove(&(grain, epoch));
                 self.facts.orphans.insert((grain, epoch), orphan);
@@ -335,10 +338,21 @@ impl AgentState {
         self.free.retain(|grain, _| cluster.grains.contains_key(grain));
         self.found.retain(|grain, _| cluster.grains.contains_key(grain));
         self.clean_since.retain(|grain, _| cluster.grains.contains_key(grain));
+        self.newest_since.retain(|grain, _| cluster.grains.contains_key(grain));
         self.durations.retain(|grain| cluster.grains.contains_key(&grain));
         self.log_starts.retain(|grain, _| cluster.grains.contains_key(grain));
         self.start_indexes.retain(|grain, _| cluster.grains.contains_key(grain));
         self.confirmed.retain(|grain| cluster.grains.contains_key(&grain));
+    }
+
+    /// Ignores a listing that a new snapshot has overtaken. Otherwise the next measurement, which finds no writes after
+    /// that snapshot, would confirm the one before it.
+    fn record_listed(&mut self, grain: GrainId, data: Option<Dataset>, began: BootTime) {
+        let is_new = |_: &&Snapshot| self.newest_since.get(&grain).is_some_and(|it| *it > began);
+        let new = self.facts.newest(grain).filter(is_new);
+        if new.zip(data.as_ref()).is_none_or(|(new, data)| data.snapshots.contains(new)) {
+            self.update_data(grain, data);
+        }
     }
 
     fn update_data(&mut self, grain: GrainId, data: Option<Dataset>) {
@@ -358,10 +372,11 @@ impl AgentState {
             self.facts.copies.retain(|(of, _), _| *of != grain);
         }
         // A measurement of writes is valid only until the next snapshot.
-        let dirty = before
-            .filter(|before| newest(&before.snapshots) == newest(&dataset.snapshots))
-            .and_then(|before| before.dirty);
-        let facts = to_facts(dataset, dirty);
+        let same = before.filter(|before| newest(&before.snapshots) == newest(&dataset.snapshots));
+        if same.is_none() {
+            self.newest_since.insert(grain, clock::boot_time());
+        }
+        let facts = to_facts(dataset, same.and_then(|before| before.dirty));
         self.facts.data.insert(grain, facts);
     }
 

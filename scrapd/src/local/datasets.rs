@@ -7,6 +7,7 @@ pub(crate) mod rescan;
 
 use scrap_decide::node::{OrphanFacts, hold_tag};
 use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_host::os::clock;
 use scrap_host::os::ids::IdRange;
 use scrap_host::storage::datasets::{
     Dataset, DatasetError, DatasetId, DatasetOptions, DatasetRole, Datasets,
@@ -57,8 +58,9 @@ pub(crate) async fn scan_datasets(host: &Host) -> ActionResult {
 /// # Errors
 /// Returns the error of the backend.
 pub(crate) async fn read_dataset(host: &Host, grain: GrainId) -> ActionResult {
+    let began = clock::boot_time();
     let dataset = host.datasets.get(DatasetId::Grain(grain)).await?;
-    Ok(vec![Update::Data(grain, dataset)])
+    Ok(vec![Update::Listed(grain, dataset, began)])
 }
 
 /// Returns what is known about an orphan before it is measured, or `None` if it has no snapshot yet.

@@ -391,18 +391,34 @@ fn log_of_a_start_begins_with_the_first_attempt_that_was_requested() {
     assert!(state.log_starts.is_empty());
 }
 
+/// Returns an owner's dataset with these snapshots.
+fn with_snapshots(seqs: &[u64]) -> Dataset {
+    let snapshot = |seq: &u64| Snapshot {
+        name: SnapshotName { epoch: Epoch(1), seq: *seq, purpose: Purpose::Replication },
+        guid: Guid(*seq),
+        created: Timestamp(0),
+    };
+    Dataset { snapshots: seqs.iter().map(snapshot).collect(), ..dataset(DatasetRole::Owner, 1) }
+}
+
+#[test]
+fn late_listing_does_not_make_an_older_snapshot_current() {
+    let (mut state, old) = (AgentState::default(), with_snapshots(&[1]));
+    state.apply_update(Update::Data(WEB, Some(with_snapshots(&[1, 2]))));
+    state.apply_update(Update::Listed(WEB, Some(old.clone()), BootTime(0)));
+    let clean = Dirty { bytes: Bytes(0), at: Timestamp(9), probed: BootTime(9) };
+    state.apply_update(Update::Dirty(WEB, clean));
+    assert_eq!(state.clean_since[&WEB].current_to(&old.snapshots[0]), Timestamp(0));
+
+    // An operator has destroyed the snapshot.
+    state.apply_update(Update::Listed(WEB, Some(old), clock::boot_time()));
+    assert_eq!(state.facts.newest(WEB).map(|it| it.guid), Some(Guid(1)));
+}
+
 #[test]
 fn write_measurement_is_valid_until_the_next_snapshot() {
     let mut state = AgentState::default();
-    let snapshot = |seq| Snapshot {
-        name: SnapshotName { epoch: Epoch(1), seq, purpose: Purpose::Replication },
-        guid: Guid(seq),
-        created: Timestamp(0),
-    };
-    let with = |seqs: &[u64]| {
-        let snapshots = seqs.iter().map(|seq| snapshot(*seq)).collect();
-        Update::Data(WEB, Some(Dataset { snapshots, ..dataset(DatasetRole::Owner, 1) }))
-    };
+    let with = |seqs: &[u64]| Update::Data(WEB, Some(with_snapshots(seqs)));
     let dirty = Dirty { bytes: Bytes(7), at: Timestamp(1), probed: BootTime(1) };
     state.apply_update(with(&[1]));
     state.apply_update(Update::Dirty(WEB, dirty));

@@ -29,6 +29,8 @@ pub type ActionResult = Result<Vec<Update>, BoxError>;
 pub enum Update {
     /// The present dataset of a grain. `None`: there is none.
     Data(GrainId, Option<Dataset>),
+    /// The same from a listing that began at this time. Other actions can have changed the dataset since then.
+    Listed(GrainId, Option<Dataset>, BootTime),
     /// An orphan on this node. `None`: it does not exist any more.
     Orphan(GrainId, Epoch, Option<OrphanFacts>),
     /// An orphan on this node whose size was measured.
