@@ -44,12 +44,9 @@ async fn pools_of(lab: &Lab, node: &str, volume: &str) -> anyhow::Result<String>
 /// Writes a file into the volume `films`, and waits until this number of copies have it.
 async fn write(lab: &Lab, text: &str, copies: usize) -> anyhow::Result<()> {
     on(lab, "ada", &format!("echo {text} | scrapctl push - films:/film")).await?;
-    let written = std::time::Instant::now();
-    let copied = lab.wait_for_grain("films", "is copied", |it| {
-        let lags = it.status.copies.iter().filter_map(|it| it.lag_ms);
-        lags.filter(|lag| u128::from(*lag) < written.elapsed().as_millis()).count() >= copies
-    });
-    copied.await.map(drop)
+    lab.api
+        .wait_until_copied("films", ("/film", &format!("{text}\n")), |on| on.len() >= copies)
+        .await
 }
 
 #[tokio::test]

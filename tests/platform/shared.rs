@@ -146,11 +146,8 @@ async fn rows_have_their_files_after_a_restore_and_a_power_cut() -> anyhow::Resu
     assert_eq!(read().await?, "saved\n");
 
     add("copied").await?;
-    let (written, owner) = (std::time::Instant::now(), lab.owner("album").await?);
-    lab.wait_for_grain("album", "has copied the row", |it| {
-        it.status.lag_ms.is_some_and(|lag| u128::from(lag) < written.elapsed().as_millis())
-    })
-    .await?;
+    let owner = lab.owner("album").await?;
+    lab.api.wait_until_copied("album", ("/rows", "copied\n"), |on| !on.is_empty()).await?;
     lab.run_command(&["kill", &owner]).await?;
     wait_until_it_has_left(&lab, "album", &owner).await?;
     assert_eq!(read().await?, "saved\ncopied\n");
@@ -352,11 +349,8 @@ async fn protect_children(lab: &Lab, dataset: &str) -> anyhow::Result<()> {
     lab.wait_for_output(&read, "one\ntwo\nsaved\n").await?;
 
     write("copied").await?;
-    let written = std::time::Instant::now();
-    lab.wait_for_grain("films-kids-old-ones", "has copied the file", |it| {
-        it.status.lag_ms.is_some_and(|lag| u128::from(lag) < written.elapsed().as_millis())
-    })
-    .await?;
+    let file = ("/d", "copied\n");
+    lab.api.wait_until_copied("films-kids-old-ones", file, |on| !on.is_empty()).await?;
     lab.run_command(&["kill", "ben"]).await?;
     wait_until_it_has_left(lab, "player", "ben").await?;
     assert_eq!(lab.ctl(&read).await?, "one\ntwo\ncopied\n");

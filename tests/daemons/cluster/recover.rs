@@ -56,14 +56,8 @@ async fn recovery_from_one_survivor_restores_grains_without_double_runs() -> any
     let watch = cluster.watch();
     book.add_entry("first").await?;
     single.add_entry("only here").await?;
-    let signed = Instant::now();
-    wait_for(SOON, "the copy on node ada has the entry", async || {
-        let grain = cluster.api.grain("book").await?;
-        let mut copies = grain.status.copies.iter();
-        let lag = copies.find(|copy| copy.node.as_str() == "ada").and_then(|copy| copy.lag_ms);
-        Ok(lag.filter(|lag| u128::from(*lag) < signed.elapsed().as_millis()).map(|_| ()))
-    })
-    .await?;
+    let entry = ("/entries.jsonl", "first");
+    cluster.api.wait_until_copied("book", entry, |on| on.contains(&"ada")).await?;
 
     // The other nodes continue without ada, so their log and their data are newer.
     cluster.node_mut("ada")?.kill9_with_grains()?;

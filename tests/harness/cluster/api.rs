@@ -313,6 +313,32 @@ impl ClusterApi {
         self.get(&format!("/v1/grains/{name}")).await
     }
 
+    /// Waits until a file contains a text in the copies on enough nodes. The lag of a copy cannot prove this, because it
+    /// does not include the time that the owner's report and the response take.
+    ///
+    /// # Errors
+    /// This takes too long.
+    pub async fn wait_until_copied(
+        &self,
+        grain: &str,
+        (path, text): (&str, &str),
+        is_enough: impl Fn(&[&str]) -> bool,
+    ) -> anyhow::Result<()> {
+        wait_for(SOON, &format!("copies of {grain} have {text:?} in {path}"), async || {
+            let (copies, mut nodes) = (self.grain(grain).await?.status.copies, Vec::new());
+            for copy in copies.iter().filter(|it| it.lag_ms.is_some()) {
+                let Some(guid) = copy.snapshot else { continue };
+                let file = format!("/v1/grains/{grain}/download?snapshot={guid}&path={path}");
+                let response = self.send(&ApiRequest::get(file)).await?;
+                if response.status == 200 && response.body.contains(text) {
+                    nodes.push(copy.node.as_str());
+                }
+            }
+            Ok(is_enough(&nodes).then_some(()))
+        })
+        .await
+    }
+
     /// Returns a node.
     ///
     /// # Errors
