@@ -6,14 +6,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use scrap_schema::api::{GrainState, GrainView, NodeState};
+use scrap_schema::api::{CopyView, GrainState, GrainView, NodeState};
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Span;
 use scrap_tests::cluster::grain::{Guestbook, policy};
 use scrap_tests::cluster::writer::Writer;
 use scrap_tests::cluster::{LocalCluster, LocalClusterSpec, SOON, program, wait_for};
 use tokio::process::Command;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Time limit for a command of `scrapctl`.
 const COMMAND_LIMIT: Duration = Duration::from_secs(120);
@@ -212,9 +212,14 @@ async fn fail_over(
     writer: Writer,
 ) -> anyhow::Result<()> {
     let report = writer.end().await?;
-    notes.add_entry("after all others").await?;
-    let last = ("/entries.jsonl", "after all others");
-    cluster.api.wait_until_copied(&notes.name, last, |on| on.len() == 2).await?;
+    let written = Instant::now();
+    wait_for(SOON, "all copies contain the last entry", async || {
+        let age = written.elapsed().as_millis();
+        let copies = cluster.api.grain(&notes.name).await?.status.copies;
+        let is_current = |copy: &CopyView| copy.lag_ms.is_some_and(|lag| u128::from(lag) < age);
+        Ok((copies.len() == 2 && copies.iter().all(is_current)).then_some(()))
+    })
+    .await?;
     cluster.node_mut("bob")?.kill9_with_grains()?;
     let is_elsewhere = |grain: &GrainView| {
         let is_on_bob = grain.status.node.as_ref().is_some_and(|node| node.as_str() == "bob");
