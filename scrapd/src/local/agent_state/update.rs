@@ -29,7 +29,7 @@ pub type ActionResult = Result<Vec<Update>, BoxError>;
 pub enum Update {
     /// The present dataset of a grain. `None`: there is none.
     Data(GrainId, Option<Dataset>),
-    /// The same from a listing that began at this time. Other actions can have changed the dataset since then.
+    /// The dataset of a grain from a listing that began at this time. Other actions can have changed it since then.
     Listed(GrainId, Option<Dataset>, BootTime),
     /// An orphan on this node. `None`: it does not exist any more.
     Orphan(GrainId, Epoch, Option<OrphanFacts>),
