@@ -175,7 +175,6 @@ impl Sim {
     /// Switches a machine on, or starts its daemon again.
     pub fn start(&mut self, at: usize) {
         let now = self.now;
-        let wall = self.machines[at].now(now).wall;
         let machine = &mut self.machines[at];
         if machine.up && machine.daemon {
             return;
@@ -192,14 +191,13 @@ impl Sim {
         machine.next_renewal = now;
         machine.changed = true;
         let since = machine.clock.read(now);
-        // The new daemon finds the running grains through their keepers.
+        // The new daemon finds the running grains through their keepers, and has yet to check their health.
         let found = machine.instances.iter().map(|(grain, instance)| {
             let run = RunFacts {
                 epoch: instance.epoch,
                 alive: true,
                 up: true,
                 armed: instance.deadline.is_some(),
-                ready: (!instance.is_paused).then_some(wall),
                 pause: instance.is_paused.then_some(Pause::Interrupted),
                 since,
                 ..RunFacts::default()
