@@ -175,8 +175,11 @@ impl Sim {
         self.judge_acknowledged(before, grain, &content, cause);
         self.judge.base.insert(grain, content);
         match cause {
+            AssignCause::Place => (),
             // The previous data becomes an orphan. `judge_data` checks every write at that time.
-            AssignCause::Place | AssignCause::Promote { .. } => (),
+            AssignCause::Promote { .. } => {
+                self.versions.record_promotion(&self.committed.grains[&grain]);
+            }
             _ if is_outdated => (),
             AssignCause::Migrate { .. } => {
                 if !lost.is_empty() {

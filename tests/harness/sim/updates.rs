@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use scrap_decide::node::{HostAction, Pause};
+use scrap_decide::state::cluster::Grain;
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::app::{App, Service};
@@ -51,9 +52,24 @@ pub(super) struct Versions {
     writers: BTreeMap<GrainId, BTreeMap<u32, u32>>,
     /// The grain, the version and the last write at the start of each trial.
     trials: BTreeSet<(GrainId, u32, u32)>,
+    /// The versions that have returned with an orphan that an operator promoted.
+    promoted: BTreeSet<(GrainId, u32)>,
 }
 
 impl Versions {
+    pub(super) fn record_promotion(&mut self, grain: &Grain) {
+        self.promoted.insert((grain.id, SimVersion::of(&grain.spec).number));
+    }
+
+    /// Returns whether a grain has a broken version and cannot roll back. It was forked during a failing update, or an
+    /// operator has promoted an orphan of such an update after its snapshot was removed.
+    pub(super) fn has_only_broken(&self, grain: &Grain) -> bool {
+        let version = SimVersion::of(&grain.spec);
+        let is_promoted = self.promoted.contains(&(grain.id, version.number));
+        version.is_broken
+            && (grain.app.earlier.is_empty() || is_promoted && grain.before_update().is_none())
+    }
+
     pub(super) fn record_write(&mut self, grain: GrainId, write: u32, version: SimVersion) {
         let writers = self.writers.entry(grain).or_default();
         if writers.values().next_back() != Some(&version.number) {

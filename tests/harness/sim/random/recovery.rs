@@ -10,7 +10,6 @@ use scrap_schema::spec::FailoverMode;
 
 use crate::sim::Sim;
 use crate::sim::network::NetworkConditions;
-use crate::sim::updates::SimVersion;
 
 /// After this time without faults, everything must run again.
 const HEALED_WITHIN_MS: u64 = 150_000;
@@ -110,10 +109,7 @@ fn check_recovered(sim: &Sim) -> Result<()> {
         if waits_for_shared(sim, grain, |id| has_reason(Subject::Grain(id))) {
             continue;
         }
-        // A grain that was forked during a failing update has only the broken version, so it cannot roll back.
-        let has_only_broken_version =
-            SimVersion::of(&grain.spec).is_broken && grain.app.earlier.is_empty();
-        if has_only_broken_version && has_reason(Subject::Grain(grain.id)) {
+        if sim.versions.has_only_broken(grain) && has_reason(Subject::Grain(grain.id)) {
             continue;
         }
         let runs = sim.machines[at].instances.get(&grain.id);
