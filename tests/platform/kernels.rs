@@ -118,8 +118,12 @@ async fn stored_copy_is_passed_on_without_a_start() -> anyhow::Result<()> {
     write_and_replicate(&lab, &site).await?;
 
     lab.run_command(&["kill", "ada"]).await?;
-    lab.wait_for_output(&["info", "book"], &format!("no node can take it: cleo {NOT_LINUX}"))
-        .await?;
+    // `info` shows this reason earlier, as a forecast while the node is being fenced.
+    let reason = format!("no node can take it: cleo {NOT_LINUX}");
+    lab.wait_for_grain("book", "waits for a suitable node", |grain| {
+        grain.status.waiting.as_ref().is_some_and(|it| it.reason.contains(&reason))
+    })
+    .await?;
     lab.ctl(&["node", "uncordon", "ben"]).await?;
     // The commands of the hint are sufficient.
     let waiting = lab.api.grain("book").await?.status.waiting.context("the grain does not wait")?;
