@@ -59,7 +59,8 @@ pub(crate) fn begin(
     if let Some(busy) = is_busy.then_some(grain).or_else(|| migration::busy_member(view, grain)) {
         let reason = BlockedReason::GrainBusy { grain: busy.name.to_string() };
         plan.wait(Subject::Operation(drain.id), reason);
-        return true;
+        // The other operation can be a start that waits until the grain has followed its device.
+        return false;
     }
     // A grain that runs on neither node moves again and then stays there, so that it does not block the drain.
     let members = view.cluster.moved_with(grain);
