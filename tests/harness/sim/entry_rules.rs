@@ -74,6 +74,9 @@ impl Sim {
             let name = self.name(*grain);
             self.report_violation(format!("grain {name} is assigned to node {to}, but {error}"));
         }
+        if matches!(cause, AssignCause::Promote { .. }) {
+            self.versions.record_promotion(&self.committed.grains[grain]);
+        }
         if let Some(base) = base {
             self.judge_assign(before, *grain, *to, base, cause);
         }
@@ -175,11 +178,8 @@ impl Sim {
         self.judge_acknowledged(before, grain, &content, cause);
         self.judge.base.insert(grain, content);
         match cause {
-            AssignCause::Place => (),
             // The previous data becomes an orphan. `judge_data` checks every write at that time.
-            AssignCause::Promote { .. } => {
-                self.versions.record_promotion(&self.committed.grains[&grain]);
-            }
+            AssignCause::Place | AssignCause::Promote { .. } => (),
             _ if is_outdated => (),
             AssignCause::Migrate { .. } => {
                 if !lost.is_empty() {
