@@ -34,7 +34,15 @@ pub(crate) fn begin(
         return;
     }
     let (cluster, group) = (view.cluster, view.cluster.group_of(grain));
-    let is_known = |it: &&Grain| it.owner.is_some_and(|owner| view.observed.has_full_report(owner));
+    let becomes_suspect = |owner| {
+        plan.commands
+            .iter()
+            .any(|it| matches!(it, Command::SuspectNode { node, .. } if *node == owner))
+    };
+    let is_known = |it: &&Grain| {
+        it.owner
+            .is_some_and(|owner| view.observed.has_full_report(owner) && !becomes_suspect(owner))
+    };
     let Some(to) = destination(view, grain, &group, loads).filter(|_| group.iter().all(is_known))
     else {
         return;
