@@ -197,6 +197,11 @@ pub(super) fn roll_back(
     why: Option<&str>,
 ) -> Result<Outcome, Refusal> {
     let to = starting_migration(change, id, epoch, operation)?;
+    let is_from_elsewhere =
+        |it: &&Grain| matches!(it.stage, Stage::Starting { from, .. } if from != to);
+    if change.cluster.companions(change.grain(id)?).iter().any(is_from_elsewhere) {
+        return Err(Refusal::out_of_date("the members of the group came from different nodes"));
+    }
     if is_move(change.cluster, operation) {
         enter(change, operation, Phase::Undo)?;
         let health_error = change.grain(id)?.health_error.as_ref().map(|failure| &*failure.why);
