@@ -41,17 +41,23 @@ test_site() {
 }
 
 test_settings() {
-  local playbook=$PARTS/scrapd.yml server others
+  local playbook=$PARTS/scrapd.yml server machine failed
+  local -A daemons
   # shellcheck disable=SC2016 # the message contains backticks
   refuses 'host.runtime from `lxc` to `process`' other-runtime "$playbook" -l ben -e scrapd_runtime=process
   refuses 'failed to validate' invalid-key "$playbook" -l ben -e '{"scrapd_config": {"log": {"colour": "red"}}}'
 
-  # The file is valid, but no machine has this address.
-  others="$(daemon_of ben) $(daemon_of cleo)"
-  refuses 'fatal: [ada]' wrong-address "$playbook" -e "scrapd_address=$LAN4.77" -e scrapd_timeout=10
-  expect 'the other daemons after a failed restart' "$(daemon_of ben) $(daemon_of cleo)" "$others"
-  on ben "! grep -F $LAN4.77 /etc/scrap/scrapd.toml"
-  changes right-address cluster.yml -l ada
+  # The file is valid, but no machine has this address. The machine that has answered first gets it.
+  for machine in ada ben cleo; do daemons[$machine]=$(daemon_of "$machine"); done
+  refuses 'fatal: [' wrong-address "$playbook" -e "scrapd_address=$LAN4.77" -e scrapd_timeout=10
+  failed=$(sed -n 's/^fatal: \[\([a-z]*\)\].*/\1/p' "$LOG")
+  expect 'the number of failed machines' "$(wc -l <<<"$failed")" 1
+  unset "daemons[$failed]"
+  for machine in "${!daemons[@]}"; do
+    expect "the daemon of $machine after a failed restart" "$(daemon_of "$machine")" "${daemons[$machine]}"
+    on "$machine" "! grep -F $LAN4.77 /etc/scrap/scrapd.toml"
+  done
+  changes right-address cluster.yml -l "$failed"
   scrapctl wait cluster --for healthy --timeout 5m
 
   server=$(web_server)
