@@ -47,7 +47,7 @@ test_settings() {
   refuses 'host.runtime from `lxc` to `process`' other-runtime "$playbook" -l ben -e scrapd_runtime=process
   refuses 'failed to validate' invalid-key "$playbook" -l ben -e '{"scrapd_config": {"log": {"colour": "red"}}}'
 
-  # The file is valid, but no machine has this address. The machine that has answered first gets it.
+  # The file is valid, but no machine has this address. Ansible can restart any daemon first, and must stop there.
   for machine in ada ben cleo; do daemons[$machine]=$(daemon_of "$machine"); done
   refuses 'fatal: [' wrong-address "$playbook" -e "scrapd_address=$LAN4.77" -e scrapd_timeout=10
   failed=$(sed -n 's/^fatal: \[\([a-z]*\)\].*/\1/p' "$LOG")
