@@ -19,7 +19,7 @@ use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Name, NodeId, TemplateId};
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::IDS_DEFAULT;
+use scrap_schema::version::DaemonVersion;
 use tokio_stream::StreamExt as _;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
@@ -237,10 +237,15 @@ async fn store_archive(
     let folder = local.host.datasets.begin_template(template).await?;
     let found = unpack(folder.clone(), archive, arch.clone()).await?;
     let (os, arch) = (found.os.unwrap_or_else(|| os.to_owned()), found.arch.unwrap_or(arch));
-    // Only containers map ids. Without this record, each clone collects the attributes itself.
+    // Only containers map ids.
     if os == LINUX {
-        let noted = local.host.runtime.record_attributes(&folder, IDS_DEFAULT).await;
-        noted.map_err(|cause| match cause {
+        // Otherwise a failover could have to change the owners of all files of a grain.
+        let all_can_map = local.consensus.read(|cluster| {
+            cluster.all_run(DaemonVersion::V0_1_7)
+                && cluster.members().all(|node| node.offer.lacks_idmap.is_none())
+        });
+        let prepared = local.host.runtime.prepare_template(&folder, all_can_map).await;
+        prepared.map_err(|cause| match cause {
             cause @ RuntimeCause::NotReady { .. } => ImportError::Archive(chain(&cause)),
             cause => ImportError::Failed(cause.into()),
         })?;

@@ -17,6 +17,9 @@ impl IdRange {
     /// The ids of a jail, which are those of the machine.
     pub const UNMAPPED: Self = Self { base: 0, count: u32::MAX };
 
+    /// The ids of files that containers get through idmapped mounts. They are above those of all grains.
+    pub const SHARED: Self = Self { base: 1_600_000_000, count: scrap_schema::spec::IDS_MAX };
+
     /// Returns whether an id of the machine is in the range.
     #[must_use]
     pub fn contains(self, id: u32) -> bool {

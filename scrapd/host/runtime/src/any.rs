@@ -123,7 +123,7 @@ impl Runtime for AnyRuntime {
         fn prepare(
             &self, grain: GrainId, data: &Path, ids: IdRange
         ) -> Result<(), RuntimeCause>;
-        fn record_attributes(&self, template: &Path, users: u32) -> Result<(), RuntimeCause>;
+        fn prepare_template(&self, template: &Path, may_share: bool) -> Result<(), RuntimeCause>;
         fn exec(&self, exec: Exec) -> crate::Result<ExecChild>;
         fn copy(&self, grain: GrainId, copy: &FileCopy) -> crate::Result<ExecChild>;
         fn copy_at_rest(

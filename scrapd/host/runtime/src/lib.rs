@@ -348,7 +348,7 @@ pub trait Runtime: Send + Sync + 'static {
     /// Prepares the data of a container for its start: changes the owners of all files from the ids inside the
     /// container to those of `ids`, so that `0` becomes `ids.base`. The data can also be a copy of another grain's
     /// data, made at any time. Can be interrupted and repeated, and does nothing if it is already done. Never follows
-    /// symbolic links. Does nothing for grains that run as processes.
+    /// symbolic links. Does nothing for grains that run as processes, and for files that a mount can map.
     fn prepare(
         &self,
         grain: GrainId,
@@ -356,13 +356,13 @@ pub trait Runtime: Send + Sync + 'static {
         ids: IdRange,
     ) -> impl Future<Output = std::result::Result<(), RuntimeCause>> + Send;
 
-    /// Records the modes and capabilities of a template's files beside its tree. A change of the owner removes them,
-    /// and [`Runtime::prepare`] restores them from this record instead of searching every clone. `_users` is the number
-    /// of ids that a template can have. Returns [`RuntimeCause::NotReady`] if a file has an id outside of this range.
-    fn record_attributes(
+    /// Saves [`Runtime::prepare`] work for the clones of a template. With `_may_share` and idmapped mounts, its files
+    /// get the ids of [`IdRange::SHARED`], which its clones keep. Otherwise records their modes and capabilities, which a
+    /// change of the owner removes. Returns [`RuntimeCause::NotReady`] if a file has an id that no template can have.
+    fn prepare_template(
         &self,
         _template: &Path,
-        _users: u32,
+        _may_share: bool,
     ) -> impl Future<Output = std::result::Result<(), RuntimeCause>> + Send {
         std::future::ready(Ok(()))
     }

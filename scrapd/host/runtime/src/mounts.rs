@@ -55,14 +55,17 @@ pub struct SharedOwners {
     pub root: u32,
 }
 
-/// Returns whether containers can get the files of a directory with their own ids, also as the lower layer of an overlay.
-#[must_use]
-pub fn can_map_owners(folder: &Path) -> bool {
+/// Returns whether containers can get the files of a directory with their own ids, also as a layer of an overlay. The
+/// files have the ids of [`scrap_host_os::ids::IdRange::SHARED`].
+///
+/// # Errors
+/// Returns an error if the test fails for another reason, such as a lack of memory.
+pub fn can_map_owners(folder: &Path) -> io::Result<bool> {
     cfg_select! {
         target_os = "linux" => crate::lxc::can_map_owners(folder),
         _ => {
             let _ = folder;
-            false
+            Ok(false)
         }
     }
 }

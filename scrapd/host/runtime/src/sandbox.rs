@@ -84,7 +84,7 @@ pub(crate) trait Sandbox: Clone + Send + Sync + 'static {
         ready(Ok(()))
     }
 
-    fn record_attributes(&self, _template: &Path, _users: u32) -> impl Work<()> {
+    fn prepare_template(&self, _template: &Path, _may_share: bool) -> impl Work<()> {
         ready(Ok(()))
     }
 

@@ -118,8 +118,8 @@ impl<S: Sandbox> Runtime for Supervised<S> {
         self.0.prepare(grain, data, ids).await
     }
 
-    async fn record_attributes(&self, template: &Path, users: u32) -> CauseResult<()> {
-        self.0.record_attributes(template, users).await
+    async fn prepare_template(&self, template: &Path, may_share: bool) -> CauseResult<()> {
+        self.0.prepare_template(template, may_share).await
     }
 
     async fn exec(&self, exec: Exec) -> Result<ExecChild> {

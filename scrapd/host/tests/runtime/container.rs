@@ -38,7 +38,7 @@ fn ids_of_root() -> (u32, u32) {
     (first.parse().unwrap(), count.parse().unwrap())
 }
 
-/// Returns the last uids of root, for the only test that needs so many. The other tests use the first ones.
+/// Returns the last uids of root, for the tests that need many. The other tests use the first ones.
 pub(crate) fn last_ids(count: u32) -> IdRange {
     let (first, available) = ids_of_root();
     assert!(available / 2 > count, "/etc/subuid assigns only {available} ids to root");

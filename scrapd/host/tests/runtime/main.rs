@@ -20,6 +20,8 @@ mod limits;
 #[cfg(target_os = "linux")]
 mod lxc;
 #[cfg(target_os = "linux")]
+mod mapped;
+#[cfg(target_os = "linux")]
 mod nested;
 mod process;
 

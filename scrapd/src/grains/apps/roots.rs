@@ -17,7 +17,6 @@ use scrap_host::os::sync::lock;
 use scrap_host::runtime::{Mount, SharedOwners, can_map_owners};
 use scrap_schema::id::GrainId;
 use scrap_schema::image::Digest;
-use scrap_schema::spec::IDS_MAX;
 use scrap_schema::spec::app::Service;
 use tokio::task::spawn_blocking;
 
@@ -26,8 +25,6 @@ use crate::local::app_files::AppFiles;
 use crate::local::{LocalNode, facts};
 use crate::logging::BoxError;
 
-/// The first id of the files of shared roots. It is above those of all grains.
-const SHARED_BASE: u32 = 1_600_000_000;
 /// Begins the name of a claim, which ends with the name of the root.
 const CLAIM: &str = "uses.";
 /// Begins the name of a root that is being removed.
@@ -36,17 +33,10 @@ const TRASH: &str = ".trash-";
 /// Returns the ids with which the images of a grain are unpacked.
 pub(super) async fn ids_on_disk(apps: &AppFiles, of_grain: IdRange) -> IdRange {
     let roots = apps.roots();
-    // A node that is a container itself can lack the ids.
-    let has_ids = || {
-        let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
-        let count = map.split_whitespace().nth(2).and_then(|it| it.parse::<u32>().ok());
-        count.is_some_and(|count| count >= SHARED_BASE + IDS_MAX)
-    };
-    let probe = || async {
-        spawn_blocking(move || has_ids() && can_map_owners(&roots)).await.unwrap_or(false)
-    };
+    let probe =
+        || async { matches!(spawn_blocking(move || can_map_owners(&roots)).await, Ok(Ok(true))) };
     let is_shared = *apps.shares_roots.get_or_init(probe).await;
-    IdRange { base: if is_shared { SHARED_BASE } else { of_grain.base }, ..of_grain }
+    IdRange { base: if is_shared { IdRange::SHARED.base } else { of_grain.base }, ..of_grain }
 }
 
 /// Returns the name of the root of a service. `ids` are those on the disk.

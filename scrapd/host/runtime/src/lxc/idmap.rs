@@ -2,6 +2,8 @@
 //! or of another grain. Opens every name below the tree's root, and follows no link. May be interrupted at any point:
 //! the owner of a file shows whether it is done. A change of owner clears setuid bits and file capabilities, so these
 //! are recorded before the first change.
+//!
+//! Files with the ids of [`IdRange::SHARED`] keep them, unless their file system lacks idmapped mounts.
 
 mod mapping;
 mod marker;
@@ -27,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use self::mapping::IdMapping;
 use self::marker::Marker;
+use super::can_map_owners;
 use crate::RuntimeCause;
 use crate::keepers::io_cause;
 
@@ -310,8 +313,14 @@ fn read(path: &Path) -> IdmapResult<Option<Vec<u8>>> {
     if_present(fs::read(path)).map_err(io_at(path))
 }
 
-/// Changes the owners of a tree to the ids of a grain. `marker` describes the present ids; `None`: those of a template.
-fn map_tree(data: &Path, grain: GrainId, ids: IdRange, marker: Option<Marker>) -> IdmapResult<()> {
+/// Changes the owners of a tree to the ids of a grain, or to the shared ones. `marker` describes the present ids;
+/// `None`: those of a template.
+fn map_tree(
+    data: &Path,
+    grain: Option<GrainId>,
+    ids: IdRange,
+    marker: Option<Marker>,
+) -> IdmapResult<()> {
     // The data can be a copy, to whose folder the root of the other grain has access.
     deny_access(data)?;
     let notes_path = data.join(NOTES);
@@ -341,7 +350,7 @@ fn map_tree(data: &Path, grain: GrainId, ids: IdRange, marker: Option<Marker>) -
     rustix::fs::syncfs(&tree.root).map_err(io_at(data))?;
     // Only now the grain's root gets access.
     restrict_access(data, ids).map_err(io_at(data))?;
-    Marker { ids, grain: Some(grain), unfinished: Vec::new() }.write(data)?;
+    Marker { ids, grain, unfinished: Vec::new() }.write(data)?;
     fs::remove_file(&notes_path).map_err(io_at(&notes_path))
 }
 
@@ -361,6 +370,20 @@ pub(super) fn record_attributes(data: &Path, count: u32) -> Result<(), RuntimeCa
         },
         problem @ IdmapError::Io { .. } => to_runtime_cause(data, problem),
     })
+}
+
+/// Gives the files of a template the shared ids, if this node can map them. Then its clones need no change.
+pub(super) fn share(data: &Path) -> Result<(), RuntimeCause> {
+    if !is_mappable(data)? {
+        return Ok(());
+    }
+    let ids = IdRange { count: IDS_DEFAULT, ..IdRange::SHARED };
+    map_tree(data, None, ids, None).map_err(|problem| to_runtime_cause(data, problem))
+}
+
+fn is_mappable(data: &Path) -> Result<bool, RuntimeCause> {
+    let what = || format!("cannot test idmapped mounts of {}", data.display());
+    can_map_owners(data).map_err(|error| io_cause(what(), error))
 }
 
 fn to_runtime_cause(data: &Path, problem: IdmapError) -> RuntimeCause {
@@ -420,22 +443,33 @@ pub(super) fn map_owners(data: &Path, grain: GrainId, ids: IdRange) -> Result<()
     let failed = |problem| to_runtime_cause(data, problem);
     match Marker::read(data).map_err(failed)? {
         Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
+        Some(marker) if marker.is_shared() && is_mappable(data)? => {
+            let ids = IdRange { count: ids.count, ..marker.ids };
+            if ids == marker.ids {
+                Ok(())
+            } else {
+                Marker { ids, ..marker }.write(data).map_err(failed)
+            }
+        }
         Some(marker) if marker.is_ambiguous(ids) && marker.grain != Some(grain) => {
-            map_tree(data, grain, INTERMEDIATE_IDS, Some(marker)).map_err(failed)?;
+            map_tree(data, Some(grain), INTERMEDIATE_IDS, Some(marker)).map_err(failed)?;
             map_owners(data, grain, ids)
         }
         Some(marker) if marker.is_ambiguous(ids) => {
             let hint = "two ranges of ids must be equal or have no id in common";
             Err(wrong_ids_error(data, marker.ids, ids, hint))
         }
-        marker => map_tree(data, grain, ids, marker).map_err(failed),
+        marker => map_tree(data, Some(grain), ids, marker).map_err(failed),
     }
 }
 
-/// Checks that the tree has the ids of this grain. Also restricts access to its folder to the grain's root.
-pub(super) fn check(data: &Path, grain: GrainId, ids: IdRange) -> Result<(), RuntimeCause> {
+/// Checks that the tree has the ids of this grain or the shared ones, and returns them. Also restricts access to its
+/// folder to the first of these ids.
+pub(super) fn check(data: &Path, grain: GrainId, ids: IdRange) -> Result<IdRange, RuntimeCause> {
     match Marker::read(data).map_err(|problem| to_runtime_cause(data, problem))? {
-        Some(marker) if marker.is_complete(grain, ids) => ensure_restricted_access(data, ids),
+        Some(marker) if marker.is_complete(grain, ids) || marker.is_shared() => {
+            ensure_restricted_access(data, marker.ids).map(|()| marker.ids)
+        }
         Some(marker) if marker.ids != ids => {
             Err(wrong_ids_error(data, marker.ids, ids, "stop the grain and start it again"))
         }

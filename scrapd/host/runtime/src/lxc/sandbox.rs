@@ -9,6 +9,7 @@ use scrap_host_os::files::ignore_not_found;
 use scrap_host_os::ids::{IDS_FILE, IdRange};
 use scrap_host_os::processes::{self, Usage};
 use scrap_schema::id::GrainId;
+use scrap_schema::spec::IDS_DEFAULT;
 use scrap_schema::spec::Limits;
 use scrap_schema::unit::Bytes;
 use tokio::net::TcpStream;
@@ -93,9 +94,13 @@ impl Sandbox for Containers {
         blocking_step(ABORTED, move || Ok(idmap::map_owners(&folder, grain, ids))).await?
     }
 
-    async fn record_attributes(&self, template: &Path, users: u32) -> CauseResult<()> {
+    async fn prepare_template(&self, template: &Path, may_share: bool) -> CauseResult<()> {
         let folder = template.to_owned();
-        blocking_step(ABORTED, move || Ok(idmap::record_attributes(&folder, users))).await?
+        let prepare = move || {
+            idmap::record_attributes(&folder, IDS_DEFAULT)?;
+            if may_share { idmap::share(&folder) } else { Ok(()) }
+        };
+        blocking_step(ABORTED, move || Ok(prepare())).await?
     }
 
     async fn console(&self, grain: GrainId, window: Window) -> CauseResult<ExecChild> {

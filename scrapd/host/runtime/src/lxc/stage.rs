@@ -22,6 +22,7 @@ use scrap_host_os::files::ignore_not_found;
 use scrap_host_os::ids::IdRange;
 use scrap_schema::api::LayerUsage;
 
+use self::owners::Access;
 use crate::keepers::io_cause;
 use crate::{CauseResult, Device, IMAGE_FOLDER, Mount, RuntimeCause, SharedOwners, System};
 
@@ -43,18 +44,20 @@ impl Stage {
         self.0.join("dev")
     }
 
-    /// Prepares what a container needs, and replaces the sources of its shared mounts by the prepared ones.
-    pub(super) fn create(&self, system: &mut System) -> CauseResult<()> {
+    /// Prepares what a container needs, and replaces the sources of its shared mounts by the prepared ones. `root` is
+    /// its root file system.
+    pub(super) fn create(&self, system: &mut System, root: &mut Mount) -> CauseResult<()> {
         let failed = |error| io_cause(format!("cannot prepare {}", self.0.display()), error);
         self.remove().map_err(failed)?;
-        if system.devices.is_empty() && !system.mounts.iter().any(Mount::is_staged) {
+        if system.devices.is_empty() && !system.mounts.iter().chain([&*root]).any(Mount::is_staged)
+        {
             return Ok(());
         }
         self.mount_folder(system.ids).map_err(failed)?;
         self.set_devices(&system.devices)
             .map_err(|error| io_cause("cannot create its devices", error))?;
         let images: Vec<_> = system.mounts.extract_if(.., |it| image_name(it).is_some()).collect();
-        for (number, mount) in system.mounts.iter_mut().enumerate() {
+        for (number, mount) in system.mounts.iter_mut().chain([root]).enumerate() {
             if let Some(owners) = mount.shared {
                 let path = self.0.join(number.to_string());
                 attach(mount, owners, system.ids, &path)?;
@@ -166,14 +169,19 @@ fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> Ca
         .then(|| owners::namespace(ids, owners.root, user, group))
         .transpose()
         .map_err(failed)?;
-    match owners::restrict(&tree, shared.is_writable, users.as_ref()) {
+    let access = match shared.is_writable {
+        true if shared.target == "/" => Access::System,
+        true => Access::Write,
+        false => Access::Read,
+    };
+    match owners::restrict(&tree, access, users.as_ref()) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput && owners.is_required => {
             return Err(RuntimeCause::NotReady {
                 what: format!("the file system of {} cannot map the owners of its files", shared.target),
                 hint: "use OpenZFS 2.2 or later, ext4, XFS or Btrfs; or mount it read-only, without `user`".to_owned(),
             });
         }
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => owners::restrict(&tree, shared.is_writable, None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => owners::restrict(&tree, access, None),
         mapped => mapped,
     }
     .map_err(failed)?;
@@ -183,14 +191,20 @@ fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> Ca
 }
 
 /// See [`crate::can_map_owners`].
-pub(crate) fn can_map_owners(folder: &Path) -> bool {
+pub(crate) fn can_map_owners(folder: &Path) -> io::Result<bool> {
     let name = rustix::system::uname();
     let mut version =
         name.release().to_str().unwrap_or_default().split(['.', '-']).map(str::parse::<u32>);
     let has_overlays = matches!((version.next(), version.next()), (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (5, 19));
-    let mapped = || {
-        let users = owners::namespace(IdRange { base: 1, count: 1 }, 0, (0, None), (0, None))?;
-        owners::restrict(&open_tree(CWD, folder, TREE)?.into(), false, Some(&users))
-    };
-    has_overlays && mapped().is_ok()
+    if !has_overlays {
+        return Ok(false);
+    }
+    // A node that is a container itself can lack the ids, or the right to map them.
+    let mapped = owners::namespace(IdRange::SHARED, 0, (0, None), (0, None)).and_then(|users| {
+        owners::restrict(&open_tree(CWD, folder, TREE)?.into(), Access::Read, Some(&users))
+    });
+    mapped.map(|()| true).or_else(|error| match error.kind() {
+        io::ErrorKind::InvalidInput | io::ErrorKind::PermissionDenied => Ok(false),
+        _ => Err(error),
+    })
 }

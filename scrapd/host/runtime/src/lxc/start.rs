@@ -17,7 +17,9 @@ use super::stage::Stage;
 use super::{Containers, idmap, machine, rootfs, seccomp};
 use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperStatus, SystemOrder};
 use crate::keepers::{blocking_step, call, io_cause};
-use crate::{CauseResult, InstanceState, Mount, RuntimeCause, Start, System, etc_files, mounts};
+use crate::{
+    CauseResult, InstanceState, Mount, RuntimeCause, SharedOwners, Start, System, etc_files, mounts,
+};
 
 /// Time limit for the start of an init.
 const BEGIN: Duration = Duration::from_secs(30);
@@ -83,15 +85,14 @@ impl Containers {
     }
 
     /// Writes the files that LXC reads.
-    fn write_config(&self, start: &Start, system: &System) -> CauseResult<()> {
+    fn write_config(&self, start: &Start, system: &System, root: &Path) -> CauseResult<()> {
         let folder = self.lxc_folder().join(start.grain.to_string());
         let created = fs::DirBuilder::new().recursive(true).mode(0o711).create(&folder);
         created.map_err(|error| io_cause(format!("cannot create {}", folder.display()), error))?;
         let profile = folder.join("seccomp");
-        let (root, init) =
-            (start.data.join("rootfs"), start.command.first().map_or(INIT, String::as_str));
+        let init = start.command.first().map_or(INIT, String::as_str);
         let description = Description {
-            rootfs: &root,
+            rootfs: root,
             seccomp: &profile,
             devices: &self.stage(start.grain).devices(),
             group: &self.scope(start.grain)?.group,
@@ -103,7 +104,7 @@ impl Containers {
             machine: &self.machine,
             lxcfs: machine::has_lxcfs(),
             // systemd mounts them itself. Recent versions do not start if they find those of cgroup v1.
-            mounts_cgroups: !rootfs::is_systemd(&root, init),
+            mounts_cgroups: !rootfs::is_systemd(root, init),
         };
         let text = description.text().map_err(|invalid| RuntimeCause::NotReady {
             what: invalid.to_string(),
@@ -120,8 +121,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Returns an error if the grain cannot run, before anything changes.
-    fn check(&self, start: &Start, system: &System) -> CauseResult<()> {
+    /// Returns an error if the grain cannot run, before anything changes. Otherwise returns its root file system.
+    fn check(&self, start: &Start, system: &System) -> CauseResult<Mount> {
         machine::check_ids(system.ids)?;
         mounts::check(system)?;
         // The data folder itself is made accessible below, for this grain only.
@@ -134,7 +135,10 @@ impl Containers {
                 hint: "create the grain from a template".to_owned(),
             });
         }
-        idmap::check(&start.data, start.grain, system.ids)
+        let first = idmap::check(&start.data, start.grain, system.ids)?.base;
+        let owners = SharedOwners { is_required: true, root: first, ..SharedOwners::default() };
+        let shared = Some(owners).filter(|_| first != system.ids.base);
+        Ok(Mount { is_writable: true, shared, ..Mount::read_only(root, "/") })
     }
 
     /// Starts the container unless it is running already. The caller must hold the slot of the grain.
@@ -149,16 +153,17 @@ impl Containers {
         if !self.keepers.prepare_start(&start).await? {
             return Ok(());
         }
-        self.check(&start, &system)?;
+        let mut root = self.check(&start, &system)?;
+        let owner = root.shared.map_or(system.ids.base, |owners| owners.root);
         etc_files::update(&start.data, &system).await;
         for Mount { target, .. } in system.mounts.iter().filter(|it| !is_in_run(&it.target)) {
-            mounts::create_mountpoint(&start.data.join("rootfs"), target, system.ids.base)
+            mounts::create_mountpoint(&root.source, target, owner)
                 .map_err(|error| io_cause(format!("cannot mount {target}"), error))?;
         }
         let stage = self.stage(grain);
-        let create = move || Ok(stage.create(&mut system).map(|()| system));
+        let create = move || Ok(stage.create(&mut system, &mut root).map(|()| (system, root)));
         let started = match blocking_step("cannot prepare its mounts", create).await? {
-            Ok(system) => self.start_staged(start, &system).await,
+            Ok((system, root)) => self.start_staged(start, &system, &root.source).await,
             Err(cause) => Err(cause),
         };
         if started.is_err() {
@@ -185,9 +190,14 @@ impl Containers {
         blocking_step("cannot unmount its volumes", move || stage.remove()).await
     }
 
-    async fn start_staged(&self, mut start: Start, system: &System) -> CauseResult<()> {
+    async fn start_staged(
+        &self,
+        mut start: Start,
+        system: &System,
+        root: &Path,
+    ) -> CauseResult<()> {
         let grain = start.grain;
-        self.write_config(&start, system)?;
+        self.write_config(&start, system, root)?;
         let program = start.command.first().cloned().unwrap_or_else(|| INIT.to_owned());
         let mut command =
             self.tool_command(&self.tools.start, grain, &["-F", "-C", "-q", "-l", "INFO"])?;

@@ -45,6 +45,11 @@ impl Marker {
         self.ids == ids && self.unfinished.is_empty() && self.grain.is_none_or(|of| of == grain)
     }
 
+    /// Returns whether all files have the ids that a mount maps to those of any grain.
+    pub(super) fn is_shared(&self) -> bool {
+        self.ids.base == IdRange::SHARED.base && self.unfinished.is_empty()
+    }
+
     /// Returns all ranges of which the files can have ids.
     pub(super) fn ranges(&self) -> impl Iterator<Item = IdRange> {
         [self.ids].into_iter().chain(self.unfinished.iter().copied())

@@ -61,17 +61,29 @@ pub(in crate::lxc) fn namespace(
     opened
 }
 
-/// Makes a detached tree of mounts private, without devices and set-user-id programs, and optionally read-only and
-/// mapped. Returns `InvalidInput` if one of its file systems cannot be mapped.
+/// What a container can do with the files of a mount.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    Write,
+    /// All that the file system permits. Docker cannot remount the files of a root that has further flags.
+    System,
+}
+
+/// Makes a detached tree of mounts private, limits its access, and optionally maps it.
+/// Returns `InvalidInput` if one of its file systems cannot be mapped.
 #[expect(unsafe_code, reason = "rustix has no function for this system call")]
-pub(super) fn restrict(tree: &File, is_writable: bool, users: Option<&File>) -> io::Result<()> {
+pub(super) fn restrict(tree: &File, access: Access, users: Option<&File>) -> io::Result<()> {
     const READ_ONLY: u64 = 0x1;
     const NO_SETUID_AND_DEVICES: u64 = 0x2 | 0x4;
     const IDMAP: u64 = 0x10_0000;
     const PRIVATE: u64 = 1 << 18;
-    let set = NO_SETUID_AND_DEVICES
-        | if is_writable { 0 } else { READ_ONLY }
-        | users.map_or(0, |_| IDMAP);
+    let denied = match access {
+        Access::Read => NO_SETUID_AND_DEVICES | READ_ONLY,
+        Access::Write => NO_SETUID_AND_DEVICES,
+        Access::System => 0,
+    };
+    let set = denied | users.map_or(0, |_| IDMAP);
     let users = users.map_or(0, |users| users.as_raw_fd().unsigned_abs().into());
     // `struct mount_attr`: the attributes to set and to clear, the propagation, and the user namespace.
     let attributes: [u64; 4] = [set, 0, PRIVATE, users];
