@@ -24,8 +24,8 @@
 - name: Require a node
   ansible.builtin.fail:
     msg: >-
-      cannot report power failures from {{ inventory_hostname }}: it is no node of a cluster. hint:
-      {{ 'scrapd does not run on FreeBSD' if ansible_facts.os_family == 'FreeBSD' else 'run cluster.yml first' }}
+      cannot report power failures from {{ inventory_hostname }}: it is no node of a cluster.
+      hint: run cluster.yml first
   when: ups_machine.identity is none and not ansible_check_mode
 
 - name: Refuse a token for a worker
