@@ -66,7 +66,7 @@ pub(in crate::lxc) fn namespace(
 pub(super) enum Access {
     Read,
     Write,
-    /// All that the file system permits. Docker cannot remount the files of a root that has further flags.
+    /// A root file system keeps its mount flags. With `nodev`, read-only bind mounts of a nested Docker fail.
     System,
 }
 
