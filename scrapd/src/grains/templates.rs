@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::body::BodyDataStream;
 use scrap_decide::node::{ActionLock, needs_template};
+use scrap_decide::state::cluster::Cluster;
 use scrap_decide::state::refusal::Refusal;
 use scrap_host::image::archive::ArchiveError;
 use scrap_host::image::{self, Platform, SYSTEM, TemplateError, architecture_name};
@@ -19,7 +20,6 @@ use scrap_host::storage::datasets::{Cause, DatasetError, DatasetId, Datasets};
 use scrap_schema::command::{Command, Proposal};
 use scrap_schema::id::{Name, NodeId, TemplateId};
 use scrap_schema::snapshot::Guid;
-use scrap_schema::version::DaemonVersion;
 use tokio_stream::StreamExt as _;
 use tokio_util::io::{StreamReader, SyncIoBridge};
 
@@ -239,12 +239,8 @@ async fn store_archive(
     let (os, arch) = (found.os.unwrap_or_else(|| os.to_owned()), found.arch.unwrap_or(arch));
     // Only containers map ids.
     if os == LINUX {
-        // Otherwise a failover could have to change the owners of all files of a grain.
-        let all_can_map = local.consensus.read(|cluster| {
-            cluster.all_run(DaemonVersion::V0_1_7)
-                && cluster.members().all(|node| node.offer.lacks_idmap.is_none())
-        });
-        let prepared = local.host.runtime.prepare_template(&folder, all_can_map).await;
+        let may_share = local.consensus.read(Cluster::maps_template_ids);
+        let prepared = local.host.runtime.prepare_template(&folder, may_share).await;
         prepared.map_err(|cause| match cause {
             cause @ RuntimeCause::NotReady { .. } => ImportError::Archive(chain(&cause)),
             cause => ImportError::Failed(cause.into()),

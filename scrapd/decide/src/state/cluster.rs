@@ -344,6 +344,14 @@ impl Cluster {
         self.outdated_member(version).is_none()
     }
 
+    /// Returns whether every member can map the ids of a template's files. Otherwise a failover could have to change
+    /// the owners of all files of a grain.
+    #[must_use]
+    pub fn maps_template_ids(&self) -> bool {
+        self.all_run(DaemonVersion::V0_1_7)
+            && self.members().all(|node| node.offer.lacks_idmap.is_none())
+    }
+
     /// Returns whether every member can receive snapshots of ordinary directories that contain extended attributes,
     /// fifos and sockets.
     #[must_use]
