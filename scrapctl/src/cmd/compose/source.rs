@@ -22,8 +22,9 @@ pub(crate) async fn store(ctx: &Ctx, project: &Project) {
         && !failure.has_code(Code::NotFound)
         && !failure.has_code(Code::Forbidden)
     {
-        let why = clean(&failure.to_string());
-        ctx.print.note(&format!("note: the dashboard cannot edit {}: {why}", project.name));
+        // After a timeout, the cluster may have stored them.
+        let (name, why) = (&project.name, clean(&failure.to_string()));
+        ctx.print.note(&format!("note: the dashboard may lack the new files of {name}: {why}"));
     }
 }
 
