@@ -27,7 +27,7 @@ jobs:
   packages:
     needs: version
     runs-on: ubuntu-24.04
-    # rustup has no standard library for FreeBSD on arm64. Debian's compiler builds it.
+    # The packages are built on Debian only.
     container: rust:1-bookworm
     timeout-minutes: 120
     strategy:
