@@ -47,7 +47,6 @@ const FAILED: u8 = 1;
 const USAGE: u8 = 2;
 
 /// Runs the command of the command line.
-#[must_use]
 pub fn main(cli: Cli) -> ExitCode {
     logging::abort_on_panic();
     let result = match cli.command {

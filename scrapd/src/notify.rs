@@ -78,7 +78,7 @@ impl Sender {
     fn with_input<R>(&self, f: impl FnOnce(&ViewInput<'_>, &Origin<'_>) -> R) -> R {
         let zone = TimeZone::system();
         let local_time = &|at: Timestamp| match jiff::Timestamp::from_millisecond(at.0) {
-            Ok(at) => at.to_zoned(zone.clone()).strftime("%-d %b %H:%M:%S %Z").to_string(),
+            Ok(at) => at.to_zoned_datetime(zone.clone()).strftime("%-d %b %H:%M:%S %Z").to_string(),
             Err(_) => at.to_string(),
         };
         self.leader.with_view_input(&self.certificates.consensus, |input| {

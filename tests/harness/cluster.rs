@@ -364,7 +364,6 @@ impl LocalCluster {
         Ok(())
     }
 
-    #[expect(clippy::print_stderr, reason = "a failed test prints the logs of its nodes")]
     fn print_logs(&mut self) {
         for node in &self.nodes {
             eprintln!("==== last lines of {}\n{}", node.log().display(), node.log_tail());
@@ -376,7 +375,6 @@ impl LocalCluster {
 }
 
 impl Drop for LocalCluster {
-    #[expect(clippy::print_stderr, reason = "`drop` cannot return the error")]
     fn drop(&mut self) {
         for node in &mut self.nodes {
             if let Err(error) = node.kill9_with_grains() {

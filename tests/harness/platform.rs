@@ -174,10 +174,6 @@ impl Lab {
     }
 
     /// Runs a command of the lab and returns its result, also if it fails.
-    #[expect(
-        clippy::print_stderr,
-        reason = "a test that is killed at its time limit prints nothing else"
-    )]
     async fn run(&self, arguments: &[&str]) -> anyhow::Result<CommandOutput> {
         let mut command = Command::new(lab_program());
         command.args(["--name", &self.name]).args(arguments).stdin(Stdio::null());
@@ -389,7 +385,6 @@ impl Lab {
         Ok(())
     }
 
-    #[expect(clippy::print_stderr, reason = "a failed test prints the logs of its nodes")]
     fn show_logs(&self) {
         let mut nodes: Vec<PathBuf> = fs::read_dir(self.dir.join("nodes"))
             .into_iter()

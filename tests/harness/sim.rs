@@ -1,7 +1,6 @@
 //! Simulates a cluster on a virtual clock. `plan_cluster`, `apply`, `plan_node` and `check_invariants` are the
 //! production code, everything else is simulated. Never uses tokio, threads or real time: the same seed gives the same
 //! run. After every step [`judge`] checks the invariants.
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "a test harness fails by panicking")]
 
 pub mod action_text;
 mod backups;

@@ -1,7 +1,6 @@
 //! Tests whole clusters with real ZFS, LXC and networks, each in a lab of its own, from the view of an operator, a
 //! client and an intruder. `make platform` runs them. No test measures speed; measured values are only printed.
 #![cfg(target_os = "linux")]
-#![expect(clippy::print_stderr, reason = "the tests print measurements")]
 
 mod announced;
 mod app_backups;

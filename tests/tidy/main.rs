@@ -1,6 +1,5 @@
 //! Checks the rules of this project that a program can check. Each rule is a function that returns the violations in a
 //! text. It is tested with a text that violates it, then it checks the whole repository. Never changes a file.
-#![expect(clippy::unwrap_used, reason = "a test that cannot read a file fails")]
 
 mod cycles;
 mod dependencies;

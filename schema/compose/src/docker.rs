@@ -279,7 +279,7 @@ impl Project {
                 source.split('/').next().map(Into::into)
             }
             MountKind::Volume | MountKind::Folder => Some(source.clone()),
-            MountKind::Project => Some(source.clone()).filter(|_| !read_only),
+            MountKind::Project => (!read_only).then(|| source.clone()),
             MountKind::Shared => {
                 let message =
                     format!("`{}` is not copied, because `{source}` replaces it", mount.source);

@@ -130,7 +130,8 @@ pub fn is_compose(text: &str) -> bool {
 #[must_use]
 pub fn name_of(names: &[String], folder_name: &str, files: &dyn Files) -> Option<Name> {
     let mut reader = Reader::new(files, None);
-    Some(reader.load(names, folder_name)?.0).filter(|_| reader.state.errors.is_empty())
+    let loaded = reader.load(names, folder_name)?.0;
+    reader.state.errors.is_empty().then_some(loaded)
 }
 
 /// Translates the project that consists of these compose files. A single file with a default name is followed by its

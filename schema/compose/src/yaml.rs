@@ -126,8 +126,11 @@ pub(crate) fn parse(
     let mut documents = Vec::new();
     loop {
         match builder.next()? {
-            (Event::StreamEnd, _) => return Ok(documents),
-            (Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd, _) => (),
+            (Event::StreamEnd { .. }, _) => return Ok(documents),
+            (
+                Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. },
+                _,
+            ) => (),
             (event, line) => documents.push(builder.node(event, line, 0)?),
         }
     }
@@ -146,7 +149,7 @@ impl<'t> Builder<'t> {
         match self.parser.next_event() {
             Some(Ok((event, span))) => Ok((event, number(span.start.line()))),
             Some(Err(error)) => Err((number(error.marker().line()), error.info())),
-            None => Ok((Event::StreamEnd, 0)),
+            None => Ok((Event::stream_end(), 0)),
         }
     }
 
@@ -156,17 +159,18 @@ impl<'t> Builder<'t> {
         node.charge(depth, self.budget).ok_or_else(too_large)?;
         let (anchor, tag) = (event.anchor_id(), event.tag().map(Tag::original));
         node.value = match event {
-            Event::Alias(id) => {
+            Event::Alias { anchor_id, .. } => {
                 let circle = || (line, "an alias is part of its own anchor".to_owned());
-                let original = self.anchors.get(&id).ok_or_else(circle)?;
+                let original = self.anchors.get(&anchor_id).ok_or_else(circle)?;
                 return original.copy(depth, self.budget).ok_or_else(too_large);
             }
-            Event::Scalar(text, style, ..) => {
-                node.quoted = style != ScalarStyle::Plain || tag.as_deref() == Some("!!str");
+            Event::Scalar { value: text, style, .. } => {
+                node.quoted =
+                    !matches!(style, ScalarStyle::Plain { .. }) || tag.as_deref() == Some("!!str");
                 if node.quoted { Value::Scalar(Text::of(&text)) } else { unquoted(&text) }
             }
-            Event::SequenceStart(..) => Value::List(self.list(depth + 1)?),
-            Event::MappingStart(..) => Value::Map(self.map(depth + 1)?),
+            Event::SequenceStart { .. } => Value::List(self.list(depth + 1)?),
+            Event::MappingStart { .. } => Value::Map(self.map(depth + 1)?),
             _ => return Err((line, "a value is missing".to_owned())),
         };
         match tag.as_deref() {
@@ -187,7 +191,7 @@ impl<'t> Builder<'t> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(items),
+                (Event::SequenceEnd { .. }, _) => return Ok(items),
                 (event, line) => items.push(self.node(event, line, depth)?),
             }
         }
@@ -197,8 +201,8 @@ impl<'t> Builder<'t> {
         let (mut map, mut merged) = (BTreeMap::new(), Vec::new());
         loop {
             let (key, line) = match self.next()? {
-                (Event::MappingEnd, _) => break,
-                (Event::Scalar(key, ..), line) => (key.into_owned(), line),
+                (Event::MappingEnd { .. }, _) => break,
+                (Event::Scalar { value, .. }, line) => (value.into_owned(), line),
                 (_, line) => return Err((line, "a key must be a text".to_owned())),
             };
             let (event, _) = self.next()?;

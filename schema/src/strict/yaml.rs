@@ -102,7 +102,7 @@ impl<'t> YamlReader<'t> {
             match self.parser.next_event() {
                 None => return Ok(None),
                 Some(Err(error)) => return Err(syntax(&error, self.text)),
-                Some(Ok((Event::Comment(..), _))) => {}
+                Some(Ok((Event::Comment { .. }, _))) => {}
                 Some(Ok(event)) => return Ok(Some(event)),
             }
         }
@@ -113,8 +113,8 @@ impl<'t> YamlReader<'t> {
         loop {
             let Some((event, _)) = self.event()? else { return Ok(false) };
             match event {
-                Event::DocumentStart(..) => break,
-                Event::StreamEnd => return Ok(false),
+                Event::DocumentStart { .. } => break,
+                Event::StreamEnd { .. } => return Ok(false),
                 _ => {}
             }
         }
@@ -150,20 +150,20 @@ impl<'t> YamlReader<'t> {
             return Err(position.fault(format!("more than {DEPTH_MAX} levels are nested here")));
         };
         let (value, anchor, count) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                (scalar(&text, style, tag.as_deref(), position)?, anchor, 1)
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (scalar(&value, style, tag.as_deref(), position)?, anchor_id, 1)
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id, tag, .. } => {
                 check_tag(tag.as_deref(), position)?;
                 let (items, count) = self.items(depth)?;
-                (SourceValue::List(items), anchor, count)
+                (SourceValue::List(items), anchor_id, count)
             }
-            Event::MappingStart(_, anchor, tag) => {
+            Event::MappingStart { anchor_id, tag, .. } => {
                 check_tag(tag.as_deref(), position)?;
                 let (entries, count) = self.entries(depth)?;
-                (SourceValue::Map(entries), anchor, count)
+                (SourceValue::Map(entries), anchor_id, count)
             }
-            Event::Alias(id) => return self.expand_alias(id, position),
+            Event::Alias { anchor_id, .. } => return self.expand_alias(anchor_id, position),
             _ => return Err(position.fault("a value is expected here")),
         };
         count_values(&mut self.values, 1, position)?;
@@ -193,7 +193,7 @@ impl<'t> YamlReader<'t> {
     fn items(&mut self, depth: u32) -> Result<(Vec<SourceTree>, usize), FieldError> {
         let (mut items, mut count) = (Vec::new(), 1);
         while let Some((event, span)) = self.event()? {
-            if event == Event::SequenceEnd {
+            if matches!(event, Event::SequenceEnd { .. }) {
                 break;
             }
             self.path.push(PathSegment::Index(items.len()));
@@ -211,8 +211,8 @@ impl<'t> YamlReader<'t> {
         while let Some((event, span)) = self.event()? {
             let at = position_of(&span);
             let key = match event {
-                Event::MappingEnd => break,
-                Event::Scalar(text, ..) => text.into_owned(),
+                Event::MappingEnd { .. } => break,
+                Event::Scalar { value, .. } => value.into_owned(),
                 _ => return Err(at.fault("a key must be a plain text")),
             };
             self.path.push(PathSegment::Key(key.clone()));
@@ -263,7 +263,7 @@ fn scalar(
         return Ok(SourceValue::Text(text.to_owned()));
     }
     check_tag(tag, position)?;
-    if style != ScalarStyle::Plain {
+    if !matches!(style, ScalarStyle::Plain { .. }) {
         return Ok(SourceValue::Text(text.to_owned()));
     }
     Ok(match text {

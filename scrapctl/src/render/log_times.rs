@@ -27,7 +27,7 @@ impl LogTimes {
                 text.extend_from_slice(line);
             } else {
                 self.start.extend_from_slice(line);
-                let is_end = |byte: &u8| [b' ', b'\n'].contains(byte);
+                let is_end = |byte: &u8| b" \n".contains(byte);
                 let Some(end) = self.start.iter().position(is_end) else { continue };
                 let start = std::mem::take(&mut self.start);
                 let (time, rest) = start.split_at(end);

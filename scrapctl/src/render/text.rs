@@ -99,9 +99,10 @@ impl LocalClock {
     /// Returns a time such as `2026-11-21 02:54:30`.
     pub(crate) fn format_time(&self, at: Timestamp) -> String {
         match jiff::Timestamp::from_millisecond(at.0) {
-            Ok(moment) => {
-                moment.to_zoned(self.zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
-            }
+            Ok(moment) => moment
+                .to_zoned_datetime(self.zone.clone())
+                .strftime("%Y-%m-%d %H:%M:%S")
+                .to_string(),
             Err(_) => at.to_string(),
         }
     }

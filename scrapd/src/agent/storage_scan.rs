@@ -243,7 +243,7 @@ fn changed_grains(state: &AgentState, list: &[Dataset]) -> Vec<GrainId> {
 #[cfg(test)]
 mod tests {
     use scrap_decide::node::OrphanFacts;
-    use scrap_host::storage::datasets::{DatasetOptions, Datasets as _};
+    use scrap_host::storage::datasets::DatasetOptions;
     use scrap_host::storage::mem::MemDatasets;
     use scrap_schema::snapshot::{Purpose, SnapshotName};
     use scrap_schema::time::Timestamp;

@@ -146,7 +146,7 @@ async fn stream(
     begun: oneshot::Sender<Result<Download, FilesError>>,
 ) {
     let (queue, pieces) = mpsc::channel(QUEUE.1);
-    let mode = Some(found.mode()).filter(|_| !found.is_folder());
+    let mode = (!found.is_folder()).then(|| found.mode());
     // These sends fail only if the client has disconnected.
     drop(begun.send(Ok(Download { mode, pieces })));
     let mut out = Pieces { queue: queue.clone(), runtime: tokio::runtime::Handle::current() };

@@ -70,8 +70,8 @@ impl Wanted {
         let is_wanted = can_run && grain.trashed_until.is_none();
         let next = grain.next_version().map(|it| it.services.clone()).unwrap_or_default();
         let is_running = owned.is_some() && grain.started.is_some() && !grain.needs_restart;
-        Some(Self { app: app.clone(), next, is_running, ids: id_range(cluster, grain.id)?, owned })
-            .filter(|_| is_wanted)
+        let ids = id_range(cluster, grain.id)?;
+        is_wanted.then(|| Self { app: app.clone(), next, is_running, ids, owned })
     }
 
     fn read(local: &LocalNode, grain: GrainId) -> Result<Self, &'static str> {

@@ -29,7 +29,7 @@ impl Offer {
     /// Returns what a node with this configuration offers.
     #[must_use]
     pub fn new(config: &Config, datasets: &AnyDatasets) -> Self {
-        let runtime = Some(config.host.runtime).filter(|_| config.role == NodeRole::Data);
+        let runtime = (config.role == NodeRole::Data).then_some(config.host.runtime);
         let mut api = config.listen.api;
         if api.ip().is_unspecified() {
             api = (GATEWAY4, api.port()).into();

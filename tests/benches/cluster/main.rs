@@ -1,6 +1,5 @@
 //! Measures real clusters on this machine: `make bench`. Prints the results and asserts nothing. Every cluster has
 //! three nodes, which share the processors and the disk of one machine.
-#![expect(clippy::print_stdout, reason = "this program prints measurements")]
 
 mod api;
 mod dashboard;

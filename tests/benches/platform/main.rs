@@ -1,7 +1,6 @@
 //! Measures clusters with real ZFS, LXC and networks, compared with the plain tools on the same pools in the same run:
 //! `make bench-platform`. Prints the results and asserts nothing. Three nodes share the processors and the disk of this
 //! machine.
-#![expect(clippy::print_stdout, reason = "this program prints measurements")]
 
 #[cfg(target_os = "linux")]
 mod backups;

@@ -1,5 +1,4 @@
 //! Compares the outages that the cluster reports with those that a client measures. The tests print the differences.
-#![expect(clippy::print_stderr, reason = "prints the differences")]
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

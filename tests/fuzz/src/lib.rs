@@ -96,7 +96,6 @@ fn body(bytes: &[u8]) {
     let _ = strict_json::<api::ConsoleBody>(bytes);
 }
 
-#[expect(clippy::expect_used, reason = "the test needs a runtime")]
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
 });

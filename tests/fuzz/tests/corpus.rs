@@ -1,7 +1,5 @@
 //! Runs all targets with the files in `corpus` and with variations of them.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::path::Path;
 
 use scrap_host::storage::datasets::{DatasetId, Datasets};

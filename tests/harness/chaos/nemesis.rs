@@ -345,7 +345,7 @@ mod tests {
         let deal = |seed| FaultSequence::new(&FaultKind::ALL, seed).take(60).collect::<Vec<_>>();
         assert_eq!(deal(7), deal(7));
         assert_ne!(deal(7), deal(8));
-        for round in deal(7).chunks_exact(FaultKind::ALL.len()) {
+        for round in deal(7).as_chunks::<{ FaultKind::ALL.len() }>().0 {
             let kinds: BTreeSet<FaultKind> = round.iter().map(|planned| planned.kind).collect();
             assert_eq!(kinds.len(), FaultKind::ALL.len());
         }

@@ -71,7 +71,6 @@ pub struct ChaosRun {
 }
 
 /// Prints a line.
-#[expect(clippy::print_stdout, reason = "this program prints its progress")]
 pub fn print_line(line: &str) {
     println!("{line}");
 }

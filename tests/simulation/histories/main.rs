@@ -1,6 +1,5 @@
 //! Plays thousands of random histories of a simulated cluster, each from its own seed, and prints their counters.
 //! Shrinks the first history that violates an invariant, and saves it as a scenario.
-#![expect(clippy::print_stdout, reason = "this program prints measurements")]
 
 mod accept;
 #[cfg(feature = "mutants")]

@@ -109,7 +109,7 @@ fn titles(members: &[&Grain]) -> String {
 fn migrate_group(view: PlannerInput<'_>, members: &[&Grain], to: NodeId) -> DryRun {
     let target = view.cluster.node_name(to);
     let running: Vec<&Grain> = members.iter().copied().filter(|it| it.should_run()).collect();
-    let of_running = |step: String| Some(step).filter(|_| !running.is_empty());
+    let of_running = |step: String| (!running.is_empty()).then_some(step);
     let mut steps: Vec<String> = members.iter().map(|it| copy_step(view, it, to)).collect();
     steps.extend(of_running(format!("stop {}", titles(&running))));
     steps.push(format!("take a final snapshot of each, and copy it to node {target}"));

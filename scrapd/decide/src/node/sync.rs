@@ -164,7 +164,7 @@ impl<'a> Owner<'a> {
                 && stalled < SWITCH_AFTER
                 && self.rank(copy) >= self.rank(best)
         });
-        Some(best).filter(|_| !stays)
+        (!stays).then_some(best)
     }
 
     /// Returns the node that the first synchronous member of the group has chosen, unless answers stall there. A group

@@ -101,7 +101,7 @@ impl Visitor {
 async fn add_entries(http: Client, url: String, run: String, ledger: Arc<Mutex<Ledger>>) {
     let mut ticks = interval(REQUEST_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         ticks.tick().await;
         let sent = clock::wall();
         let text = format!("tour {run}, line {number}");

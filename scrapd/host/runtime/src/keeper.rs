@@ -42,7 +42,6 @@ use watch::Keeper;
 
 /// Entry point of the binary `scrap-keeper`. Without arguments, its standard input must be a socket, from which it
 /// reads its order.
-#[must_use]
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next() {

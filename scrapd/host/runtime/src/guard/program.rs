@@ -18,7 +18,6 @@ use super::watchdog::Watchdog;
 
 /// Entry point of the binary `scrap-guard BOARD [WATCHDOG WITHIN_MS]`. If the guard cannot watch, it writes the reason
 /// to standard error.
-#[must_use]
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let watchdog = match arguments.as_slice() {

@@ -92,8 +92,8 @@ fn boot_hash() -> io::Result<[u64; 2]> {
     let id = scrap_host_os::processes::boot_id()?;
     let hash = blake3::hash(id.as_bytes());
     let mut words = [0; 2];
-    for (word, bytes) in words.iter_mut().zip(hash.as_bytes().chunks_exact(8)) {
-        *word = bytes.iter().fold(0, |word, byte| (word << 8) | u64::from(*byte));
+    for (word, bytes) in words.iter_mut().zip(hash.as_bytes().as_chunks().0) {
+        *word = u64::from_be_bytes(*bytes);
     }
     Ok(words)
 }

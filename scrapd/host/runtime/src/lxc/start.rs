@@ -137,7 +137,7 @@ impl Containers {
         }
         let first = idmap::check(&start.data, start.grain, system.ids)?.base;
         let owners = SharedOwners { is_required: true, root: first, ..SharedOwners::default() };
-        let shared = Some(owners).filter(|_| first != system.ids.base);
+        let shared = (first != system.ids.base).then_some(owners);
         Ok(Mount { is_writable: true, shared, ..Mount::read_only(root, "/") })
     }
 

@@ -184,8 +184,8 @@ fn read_table(path: &Path) -> Result<Pack> {
         let length = u32::from_be_bytes(*length.first_chunk()?);
         (u64::from(length) <= CHUNK).then_some((Hash(*hash), length))
     };
-    let rows =
-        footer.chunks_exact(ROW).map(row).collect::<Option<Vec<_>>>().ok_or_else(invalid_table)?;
+    let rows = footer.as_chunks::<ROW>().0.iter().map(|it| row(it));
+    let rows = rows.collect::<Option<Vec<_>>>().ok_or_else(invalid_table)?;
     Ok(Pack { path: path.to_owned(), size, rows })
 }
 

@@ -133,7 +133,7 @@ impl ZfsBackend {
         }
         let base = request.base.map_or("none".to_owned(), |base| base.to_string());
         self.set(&found.name, &[(BASE.to_owned(), base)]).await?;
-        Ok(Some(id).filter(|_| last != ZfsOrphanStep::Frozen))
+        Ok((last != ZfsOrphanStep::Frozen).then_some(id))
     }
 
     /// Creates the standby that ends at the base, as a clone of the base.

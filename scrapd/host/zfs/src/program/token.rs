@@ -67,7 +67,7 @@ impl StreamStart {
 
 /// Returns the first word of the checksum that OpenZFS uses: the sum of all words of four bytes.
 fn checksum(bytes: &[u8]) -> u64 {
-    let words = bytes.chunks_exact(4).filter_map(|word| word.try_into().ok());
+    let words = bytes.as_chunks().0.iter().copied();
     words.map(u32::from_le_bytes).fold(0, |sum, word| sum.wrapping_add(u64::from(word)))
 }
 

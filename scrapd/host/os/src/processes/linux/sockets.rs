@@ -103,8 +103,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
         return Some(IpAddr::from(group(0)?));
     }
     let mut address = [0; 16];
-    for (at, bytes) in address.chunks_exact_mut(4).enumerate() {
-        bytes.copy_from_slice(&group(at)?);
+    for (at, bytes) in address.as_chunks_mut::<4>().0.iter_mut().enumerate() {
+        *bytes = group(at)?;
     }
     Some(IpAddr::from(address).to_canonical())
 }
