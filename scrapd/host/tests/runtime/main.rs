@@ -28,9 +28,8 @@ mod process;
 /// Returns the path of a program of the package `scrapd`. Cargo puts it above the folder of the tests.
 fn program(name: &str) -> std::path::PathBuf {
     let tests = std::env::current_exe().unwrap();
-    let path = tests.ancestors().nth(2).unwrap().join(name);
-    assert!(path.exists(), "{} is missing: run `cargo build --workspace --bins`", path.display());
-    path
+    let found = tests.ancestors().map(|folder| folder.join(name)).find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("{name} is missing: run `cargo build --workspace --bins`"))
 }
 
 mod mem {

@@ -78,7 +78,8 @@ impl Node {
         let folder = tempfile::tempdir().unwrap();
         // Cargo puts the programs above the folder of the tests.
         let tests = std::env::current_exe().unwrap();
-        let keeper = tests.ancestors().nth(2).unwrap().join("scrap-keeper");
+        let mut candidates = tests.ancestors().map(|folder| folder.join("scrap-keeper"));
+        let keeper = candidates.find(|path| path.is_file()).unwrap();
         let runtime = JailRuntime::open(&folder.path().join("run"), keeper).await.unwrap();
         let forwarding = run(&format!("sysctl -e {FORWARDING}"));
         let uplink = run("ifconfig epair create").trim().to_owned();
