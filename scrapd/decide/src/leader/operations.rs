@@ -245,7 +245,8 @@ fn is_failing(view: PlannerInput<'_>, grain: &Grain) -> bool {
         return false;
     };
     let run = node.grains.get(&grain.id).and_then(|report| report.run.as_ref());
-    let run = run.filter(|run| run.epoch == grain.epoch && grain.started <= Some(node.wall));
+    let is_current = !node.precedes_start(grain, view.cluster.timing());
+    let run = run.filter(|run| run.epoch == grain.epoch && is_current);
     let counts = grain.maintenance.is_none();
     run.is_some_and(|run| !run.up || counts && run.healthy == Some(false))
 }

@@ -253,10 +253,9 @@ impl<'a> ViewInput<'a> {
         run.filter(|_| !self.is_older_than_start(grain))
     }
 
-    /// Returns whether the owner's last report was sent before the grain responded, by the owner's clock. The log
-    /// contains the start of the grain immediately, but the next report arrives with the next renewal of the lease.
+    /// Returns whether the owner's last report was sent before the grain responded.
     pub(super) fn is_older_than_start(&self, grain: &Grain) -> bool {
         let report = grain.owner.and_then(|owner| self.observed.nodes.get(&owner));
-        report.zip(grain.started).is_some_and(|(report, started)| report.wall < started)
+        report.is_some_and(|report| report.precedes_start(grain, self.cluster.timing()))
     }
 }

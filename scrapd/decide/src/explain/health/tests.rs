@@ -90,6 +90,14 @@ fn report_from_before_the_start_is_ignored() {
 }
 
 #[test]
+fn dead_grain_is_unhealthy_when_the_clock_of_its_owner_is_set_back() {
+    let mut world = Fixture::with_web();
+    world.report_owner(GrainReport { run: None, ..running() });
+    world.state.cluster.grains.get_mut(&WEB).unwrap().started = Some(at(360_000).wall);
+    assert_eq!(world.web().0, GrainState::Unhealthy);
+}
+
+#[test]
 fn stopped_grain_that_was_killed_is_described() {
     let mut world = Fixture::with_web();
     let web = world.state.cluster.grains.get_mut(&WEB).unwrap();

@@ -8,8 +8,10 @@ use scrap_schema::node::{
 };
 use scrap_schema::spec::GrainSpec;
 use scrap_schema::time::{BootTime, Now, Timestamp};
+use scrap_schema::timing::Timing;
 
 use crate::facts::pools::volume_pool;
+use crate::state::cluster::Grain;
 
 /// The newest report of a node.
 #[derive(Debug, Clone, PartialEq)]
@@ -77,6 +79,15 @@ impl NodeReport {
     /// Returns the state of that pool.
     pub(crate) fn pool_of(&self, grain: Option<GrainId>, spec: &GrainSpec) -> Option<&PoolFacts> {
         self.volume_pool(grain, spec).map(|(_, pool)| &pool.storage).or(self.pool.as_ref())
+    }
+
+    /// Returns whether its owner sent this report before the grain responded. The log contains the start immediately,
+    /// but the next report arrives with the next renewal. An online node renews within `suspect`, so a larger
+    /// difference means that its clock was set back.
+    pub(crate) fn precedes_start(&self, grain: &Grain, timing: Timing) -> bool {
+        grain
+            .started
+            .is_some_and(|started| self.wall < started && started <= self.wall + timing.suspect)
     }
 
     pub(super) fn new(renewal: &Renewal, now: Now) -> Self {
