@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::mount::{MountFlags, UnmountFlags, mount_bind, mount_remount, unmount};
 use rustix::process::{Pid, Signal, kill_process};
 use scrap_host::runtime::guard::{Guard, Settings};
 use scrap_host::runtime::{InstanceState, Runtime, Start, System};
@@ -29,6 +31,7 @@ const NEST: &str = "set -e; trap : TERM PWR INT; sleep 1000 &
 mod contained_tests {
     super::contained! {
         container_cannot_raise_its_limits
+        root_of_a_container_lacks_nodev_of_its_dataset
         processor_limit_is_lowered_when_nested_cgroups_exceed_it
         keeper_kills_frozen_process_of_nested_cgroup
         guard_kills_frozen_process_of_nested_cgroup
@@ -70,6 +73,24 @@ async fn container_cannot_raise_its_limits() {
     assert!(text.starts_with("50\n") && text.contains("Permission denied"), "{text}");
     assert_eq!(read(&bench, FILES), ["67108864", "50", "200000"]);
     bench.runtime.stop(WEB, Span::ZERO).await.unwrap();
+    bench.assert_gone();
+}
+
+/// Docker omits the flag from its read-only bind mounts, which the kernel rejects if the root has it.
+async fn root_of_a_container_lacks_nodev_of_its_dataset() {
+    let bench = LxcBench::new().await;
+    let data = bench.data();
+    mount_bind(&data, &data).unwrap();
+    mount_remount(&data, MountFlags::BIND | MountFlags::NODEV, "").unwrap();
+    start_nested(&bench).await;
+    let script = "grep '^[^ ]* / ' /proc/mounts; busybox mknod /disk b 8 0";
+    let (text, _) = bench.run_inside(&["sh", "-c", script]).await;
+    let on_node = statvfs(&data).unwrap().f_flag;
+    bench.runtime.stop(WEB, Span::ZERO).await.unwrap();
+    unmount(&data, UnmountFlags::DETACH).unwrap();
+    assert!(text.contains(" rw") && !text.contains("nodev"), "{text}");
+    assert!(text.contains("Operation not permitted"), "{text}");
+    assert!(on_node.contains(StatVfsMountFlags::NODEV));
     bench.assert_gone();
 }
 

@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::CWD;
+use rustix::fs::{CWD, StatVfsMountFlags, statvfs};
 use rustix::io::Errno;
 use rustix::mount::{
     MountFlags, MountPropagationFlags, MoveMountFlags, OpenTreeFlags, UnmountFlags, mount,
@@ -170,7 +170,10 @@ fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> Ca
         .transpose()
         .map_err(failed)?;
     let access = match shared.is_writable {
-        true if shared.target == "/" => Access::System,
+        true if shared.target == "/" => {
+            owners::clear_nodev(&tree).map_err(failed)?;
+            Access::System
+        }
         true => Access::Write,
         false => Access::Read,
     };
@@ -188,6 +191,12 @@ fn attach(shared: &Mount, owners: SharedOwners, ids: IdRange, path: &Path) -> Ca
     fs::create_dir(path).map_err(failed)?;
     move_mount(&tree, "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
         .map_err(|it| failed(it.into()))
+}
+
+/// Returns whether a root file system has `nodev`, and the kernel can remove it from a staged mount (Linux 5.12).
+pub(super) fn can_clear_nodev(root: &Path) -> bool {
+    statvfs(root).is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::NODEV))
+        && open_tree(CWD, root, TREE).is_ok_and(|tree| owners::clear_nodev(&tree.into()).is_ok())
 }
 
 /// See [`crate::can_map_owners`].

@@ -13,8 +13,8 @@ use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
 use super::config::{Description, is_in_run};
-use super::stage::Stage;
-use super::{Containers, idmap, machine, rootfs, seccomp};
+use super::stage::{Stage, can_clear_nodev};
+use super::{Containers, idmap, machine, rootfs, seccomp, supervisor};
 use crate::keeper::protocol::{InstanceRecord, KeeperRequest, KeeperStatus, SystemOrder};
 use crate::keepers::{blocking_step, call, io_cause};
 use crate::{
@@ -137,7 +137,9 @@ impl Containers {
         }
         let first = idmap::check(&start.data, start.grain, system.ids)?.base;
         let owners = SharedOwners { is_required: true, root: first, ..SharedOwners::default() };
-        let shared = (first != system.ids.base).then_some(owners);
+        let is_app = start.command.first().is_some_and(|it| it == supervisor::PROGRAM);
+        let is_staged = first != system.ids.base || !is_app && can_clear_nodev(&root);
+        let shared = is_staged.then_some(owners);
         Ok(Mount { is_writable: true, shared, ..Mount::read_only(root, "/") })
     }
 

@@ -7,6 +7,14 @@ use std::process::{Command, Stdio};
 
 use scrap_host_os::ids::IdRange;
 
+// Attributes of `mount_setattr`.
+const READ_ONLY: u64 = 0x1;
+const NO_SETUID: u64 = 0x2;
+const NO_DEVICES: u64 = 0x4;
+const IDMAP: u64 = 0x10_0000;
+/// The propagation `MS_PRIVATE`.
+const PRIVATE: u64 = 1 << 18;
+
 /// An id on the disk, and the one that it should have in the container. `None`: the same.
 type Renamed = (u32, Option<u32>);
 
@@ -66,27 +74,36 @@ pub(in crate::lxc) fn namespace(
 pub(super) enum Access {
     Read,
     Write,
-    /// A root file system keeps its mount flags. With `nodev`, read-only bind mounts of a nested Docker fail.
+    /// A root file system gets no further mount flags.
     System,
 }
 
 /// Makes a detached tree of mounts private, limits its access, and optionally maps it.
 /// Returns `InvalidInput` if one of its file systems cannot be mapped.
-#[expect(unsafe_code, reason = "rustix has no function for this system call")]
 pub(super) fn restrict(tree: &File, access: Access, users: Option<&File>) -> io::Result<()> {
-    const READ_ONLY: u64 = 0x1;
-    const NO_SETUID_AND_DEVICES: u64 = 0x2 | 0x4;
-    const IDMAP: u64 = 0x10_0000;
-    const PRIVATE: u64 = 1 << 18;
     let denied = match access {
-        Access::Read => NO_SETUID_AND_DEVICES | READ_ONLY,
-        Access::Write => NO_SETUID_AND_DEVICES,
+        Access::Read => NO_SETUID | NO_DEVICES | READ_ONLY,
+        Access::Write => NO_SETUID | NO_DEVICES,
         Access::System => 0,
     };
     let set = denied | users.map_or(0, |_| IDMAP);
     let users = users.map_or(0, |users| users.as_raw_fd().unsigned_abs().into());
-    // `struct mount_attr`: the attributes to set and to clear, the propagation, and the user namespace.
-    let attributes: [u64; 4] = [set, 0, PRIVATE, users];
+    set_attributes(tree, [set, 0, PRIVATE, users])
+}
+
+/// Removes `nodev` from a detached root file system. The kernel would lock this flag for the container, and reject the
+/// read-only bind mounts of a nested Docker, which omit it. A container cannot create device files anyway.
+pub(super) fn clear_nodev(tree: &File) -> io::Result<()> {
+    match set_attributes(tree, [0, NO_DEVICES, 0, 0]) {
+        // On a node that is a container itself, the flag can be locked already.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        cleared => cleared,
+    }
+}
+
+/// Takes a `struct mount_attr`: the attributes to set and to clear, the propagation, and the user namespace.
+#[expect(unsafe_code, reason = "rustix has no function for this system call")]
+fn set_attributes(tree: &File, attributes: [u64; 4]) -> io::Result<()> {
     let (flags, size) = (libc::AT_EMPTY_PATH | libc::AT_RECURSIVE, size_of_val(&attributes));
     // SAFETY: the kernel only reads the empty path and `size` bytes of `attributes`, and both outlive the call.
     let result = unsafe {
