@@ -71,9 +71,9 @@ build_template() {
   overlay_tar "$work/system.tar" "$RECIPES/system" "${OVERLAYS[@]}"
   file=$CACHE/$name-$(key "$name" "$work").tar.zst
   if ! is_cached "$file"; then
-    # As the condition of `if`, the function would continue after an error.
+    # As the condition of `if`, the function would continue after an error. All users of a grain must read its system.
     set +e
-    (set -e; "$2" "$work")
+    (set -e; umask 022; "$2" "$work")
     status=$?
     set -e
     if [ "$status" = 0 ]; then
