@@ -49,6 +49,14 @@ const USAGE: u8 = 2;
 /// Runs the command of the command line.
 pub fn main(cli: Cli) -> ExitCode {
     logging::abort_on_panic();
+    // The users of grains must pass through the directories that these commands create. Secrets get explicit modes.
+    if let DaemonCommand::Init(_)
+    | DaemonCommand::Join(_)
+    | DaemonCommand::Recover(_)
+    | DaemonCommand::Encrypt(_) = cli.command
+    {
+        rustix::process::umask(rustix::fs::Mode::from(0o022));
+    }
     let result = match cli.command {
         DaemonCommand::CheckConfig(args) => check_config(args),
         DaemonCommand::Doctor(path) => {
