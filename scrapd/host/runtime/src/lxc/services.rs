@@ -58,6 +58,8 @@ async fn find_tool(init: Process) -> Option<InitTool> {
 #[derive(Debug, Deserialize)]
 struct SystemdUnit {
     unit: String,
+    #[serde(default)]
+    load: String,
     active: String,
     sub: String,
 }
@@ -80,7 +82,9 @@ fn parse_systemd(text: &str) -> Option<Vec<ServiceState>> {
         };
         ServiceState::new(&unit.unit, activity, &format!("{} ({})", unit.active, unit.sub))
     };
-    Some(units.into_iter().map(state).collect())
+    // systemd also lists units that are not installed, if another one names them.
+    let exists = |unit: &SystemdUnit| unit.load != "not-found" || unit.active != "inactive";
+    Some(units.into_iter().filter(exists).map(state).collect())
 }
 
 /// Parses the output of `rc-status --all --format ini`, with lines such as `sshd = started`.
@@ -223,9 +227,11 @@ mod tests {
     #[test]
     fn systemd_output_is_parsed() {
         let text = r#"[{"unit":"ssh.service","load":"loaded","active":"active","sub":"running","description":"x"},
+            {"unit":"connman.service","load":"not-found","active":"inactive","sub":"dead","description":"z"},
             {"unit":"b.service","load":"loaded","active":"failed","sub":"failed","description":"y"}]"#;
         let services = parse_systemd(text).unwrap();
-        assert_eq!(services[0].name, "ssh.service");
+        let names: Vec<_> = services.iter().map(|one| one.name.as_str()).collect();
+        assert_eq!(names, ["ssh.service", "b.service"]);
         assert_eq!(
             (services[0].activity, services[0].words.as_str()),
             (Activity::Active, "active (running)")
