@@ -61,11 +61,13 @@ impl Capabilities {
     }
 
     /// Detects the features, and the version in the kernel. If the version cannot be read, logs a warning and uses none
-    /// of the features.
+    /// of the features. Returns an error if the kernel has no ZFS yet, because its features are still unknown.
     pub(super) async fn probe(tools: &ZfsCommand) -> Result<(Self, Option<KernelVersion>), Cause> {
         let (answer, kernel) = match tools.zfs(&["version"]).await {
             Ok(out) => (ZfsVersion::parse(&out), KernelVersion::parse(&out)),
-            Err(Cause::Program { message, .. }) => (ZfsVersion::from_error_message(&message), None),
+            Err(Cause::Program { message, .. }) if !is_module_missing(&message) => {
+                (ZfsVersion::from_error_message(&message), None)
+            }
             Err(cause) => return Err(cause),
         };
         if let ZfsVersion::Unreadable(message) = &answer {
@@ -77,6 +79,13 @@ impl Capabilities {
         }
         Ok((answer.capabilities(), kernel))
     }
+}
+
+/// Returns whether an error message of `zfs` means that it cannot reach the kernel module.
+fn is_module_missing(message: &str) -> bool {
+    ["ZFS modules", "initialize the libzfs library", "/dev/zfs"]
+        .iter()
+        .any(|it| message.contains(it))
 }
 
 /// Version of OpenZFS in the kernel, which can differ from that of the tools.
@@ -242,7 +251,21 @@ mod tests {
             assert_eq!(ZfsVersion::parse(message), unreadable, "{message}");
             assert_eq!(unreadable.capabilities(), Capabilities::PLAIN, "{message}");
         }
-        let refused = ZfsVersion::from_error_message("The ZFS modules are not loaded.\n");
-        assert_eq!(refused, ZfsVersion::Unreadable("The ZFS modules are not loaded.".to_owned()));
+        let refused = ZfsVersion::from_error_message("zfs_version_kernel() failed\n");
+        assert_eq!(refused, ZfsVersion::Unreadable("zfs_version_kernel() failed".to_owned()));
+    }
+
+    #[test]
+    fn missing_module_is_no_old_version() {
+        for (message, is_missing) in [
+            ("The ZFS modules are not loaded.", true),
+            ("The ZFS modules cannot be auto-loaded.", true),
+            ("Failed to initialize the libzfs library.", true),
+            ("/dev/zfs and /proc/self/mounts are required.", true),
+            ("unrecognized command 'version'", false),
+            ("zfs_version_kernel() failed", false),
+        ] {
+            assert_eq!(is_module_missing(message), is_missing, "{message}");
+        }
     }
 }
