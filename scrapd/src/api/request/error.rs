@@ -226,7 +226,7 @@ impl ApiError {
     /// Creates a failure for a node that is not ready yet.
     pub(crate) fn not_ready(why: &str) -> Self {
         Self::new(Code::Unavailable, format!("this node is not ready yet: {why}"))
-            .hint("fix the problem: the node retries automatically. Or use another node")
+            .hint("run `scrapd doctor` on its machine, and fix the problem: the node retries automatically. Or use another node")
             .retry_in(RETRY_AFTER)
     }
 
