@@ -250,7 +250,7 @@ fn routing(sysctls: &Path) -> CheckView {
         let hint = "SCRAP does not use it. Unless other containers do: `systemctl mask lxc-net`, and reboot";
         return Warning.check("routing", format!("lxc-net has turned on forwarding: {risk}"), hint);
     }
-    let hint = "Docker and VPNs need this. Otherwise remove `ip_forward` and `forwarding` from /etc/sysctl.conf and /etc/sysctl.d, and reboot";
+    let hint = "Docker and VPNs need this. Otherwise run `systemctl mask lxc-net`, remove `ip_forward` and `forwarding` from /etc/sysctl.conf and /etc/sysctl.d, and reboot";
     Note.check("routing", format!("another program has turned on forwarding: {risk}"), hint)
 }
 
