@@ -139,6 +139,7 @@ test-real: ## As root: install the package in virtual machines with OpenZFS, and
 	@$(SUBMAKE) packages ARCHES=amd64
 	@tests/vm/first-steps household
 	@tests/vm/upgrade
+	@tests/vm/systems
 	@tests/vm/disks
 	@tests/vm/encryption
 
