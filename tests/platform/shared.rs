@@ -121,7 +121,9 @@ async fn rows_have_their_files_after_a_restore_and_a_power_cut() -> anyhow::Resu
     lab.apply(&format!("{}\n---\n{saved}---\n{rarely}", target(&lab, "ada"))).await?;
     ctl(&lab, "volume create photos --policy rarely").await?;
     ctl(&lab, "launch busybox album --policy test --volume photos:/photos").await?;
-    // A restore in place needs the repository on the node that the scheduler has chosen.
+    // A restore in place needs the repository on the node that the scheduler has chosen. The nodes of a lab share its
+    // directory, so the first one must have created it by then.
+    ctl(&lab, "target init box").await?;
     lab.apply(&target(&lab, &lab.owner("album").await?)).await?;
     let add = async |name: &str| {
         sh(&lab, "album", &format!("echo {name} >/photos/{name}; echo {name} >>/rows")).await
