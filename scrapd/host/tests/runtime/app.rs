@@ -42,6 +42,7 @@ mod contained_tests {
         failed_service_restarts_alone
         service_that_cannot_start_fails_the_application
         exec_runs_in_the_service_and_ends_with_its_client
+        program_ends_when_its_client_is_killed_during_the_start
         exec_has_the_status_of_a_shell_when_its_program_cannot_start
     }
 }
@@ -459,6 +460,28 @@ async fn exec_runs_in_the_service_and_ends_with_its_client() {
     wait_until(async || bench.shell("", "ps").await.contains("sleep 777")).await;
     drop(sleeper);
     wait_until(async || !bench.shell("", "ps").await.contains("sleep 777")).await;
+    bench.stop().await;
+}
+
+async fn program_ends_when_its_client_is_killed_during_the_start() {
+    let bench =
+        AppBench::new(json!({"one": {"command": script(IDLE)}, "two": {"command": script(IDLE)}}))
+            .await;
+    bench.start_and_wait(1).await;
+    assert_eq!(bench.lxc.run_inside(&[PROGRAM, "service", "stop", "two"]).await.1, Some(0));
+    // crun is paused before it reports the program, until the supervisor has seen the end of the client.
+    let kill = r#""$0" service "$1" "$2" -- sleep 777 >/dev/null 2>&1 &
+        until crun=$(pgrep -P $! -f crun); do :; done
+        kill -STOP $crun; kill -KILL $!; wait $! 2>/dev/null
+        "$0" service start one && kill -CONT $crun && echo $crun"#;
+    for (verb, service) in [("exec", "one"), ("rescue", "two")] {
+        let (crun, code) = bench.lxc.run_inside(&["sh", "-c", kill, PROGRAM, verb, service]).await;
+        assert_eq!(code, Some(0), "{verb}: {crun}");
+        // crun ends only after the program.
+        let folder = format!("/proc/{}", crun.trim());
+        wait_until(async || bench.lxc.run_inside(&["test", "-e", &folder]).await.1 == Some(1))
+            .await;
+    }
     bench.stop().await;
 }
 

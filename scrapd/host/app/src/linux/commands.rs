@@ -170,13 +170,15 @@ fn attend(mut crun: Command, name: &str, process: &Value) -> Result<ExitCode> {
     let pid_file = exec_file(std::process::id(), "pid");
     enter(name)?;
     crun.arg("--pid-file").arg(&pid_file).arg(name);
+    write(&pid_file, "")?;
     let mut child = crun.stdin(Stdio::inherit()).spawn().cannot("run `crun`")?;
     let signals: SigSet = [Signal::SIGCHLD, Signal::SIGWINCH].into_iter().collect();
     signals.thread_block().cannot("block signals")?;
     loop {
         if let Some(status) = child.try_wait().cannot("wait for `crun`")? {
-            // crun writes the file only if it has started the program.
-            if !status.success() && !pid_file.exists() {
+            // crun fills the file only if it has started the program.
+            if !status.success() && read_pid(&pid_file).is_none() {
+                remove(&pid_file)?;
                 let is_missing = lacks_program(name, process).unwrap_or(false);
                 return Ok(ExitCode::from(if is_missing { NOT_FOUND } else { NOT_EXECUTABLE }));
             }

@@ -2,7 +2,7 @@
 //! or a deadline of a service is reached.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -14,20 +14,22 @@ use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus, getpgid};
+use rustix::process::{Pid, Resource, Rlimit, WaitOptions, WaitStatus};
 
-use super::commands::{DONE, exec_file};
+use super::commands::DONE;
 use super::output::{Output, log};
 use super::record::{self, Records};
 use super::service::Unit;
 use super::status::{self, Activity, State};
 use super::watcher::Watcher;
-use super::{Context as _, RUN, Result, SOCKET, read_pid};
+use super::{Context as _, RUN, Result, SOCKET};
 
+mod abandoned;
 mod pause;
 mod rescue;
 mod setup;
 
+use abandoned::Abandoned;
 use setup::Setup;
 
 /// Time for which a failed setup is reported. Then the supervisor ends, and the keeper starts the container again.
@@ -40,6 +42,7 @@ struct Supervisor {
     units: Vec<Unit>,
     listener: UnixListener,
     clients: Vec<(UnixStream, Request)>,
+    abandoned: Vec<Abandoned>,
     /// Processes of no known service. A service can end before crun has reported its pid.
     unclaimed: Vec<(Pid, WaitStatus)>,
     published: Vec<State>,
@@ -133,6 +136,7 @@ impl Supervisor {
             units,
             listener,
             clients: Vec::new(),
+            abandoned: Vec::new(),
             unclaimed: Vec::new(),
             published: Vec::new(),
             is_ending: false,
@@ -154,6 +158,7 @@ impl Supervisor {
             self.watcher.read();
             self.reap();
             self.read_requests();
+            self.abandoned.retain(|it| !it.end());
             let answer = self.pause_or_resume();
             self.serve_rescues();
             self.advance();
@@ -170,7 +175,11 @@ impl Supervisor {
             let files = files.chain(self.clients.iter().map(|(socket, _)| socket.as_fd()));
             let files =
                 files.chain((self.clients.len() < CLIENTS_MAX).then(|| self.listener.as_fd()));
-            wait(files, self.units.iter().filter_map(|it| it.deadline(self.is_held())).min());
+            let deadlines = self.units.iter().filter_map(|it| it.deadline(self.is_held()));
+            wait(
+                files,
+                deadlines.chain(self.abandoned.first().map(|_| abandoned::next_look())).min(),
+            );
         }
     }
 
@@ -323,8 +332,10 @@ impl Supervisor {
                         return true;
                     }
                 }
-                Request::Exec(client) => end_exec(*client),
-                Request::InPlace(client, _) => rescue::kill(*client),
+                Request::Exec(client) => self.abandoned.push(Abandoned::new(*client, None)),
+                Request::InPlace(client, name) => {
+                    self.abandoned.push(Abandoned::new(*client, Some(name.clone())));
+                }
                 Request::Rescue(..) | Request::Change(_) | Request::Pause | Request::Resume => (),
             }
             false
@@ -388,17 +399,5 @@ fn begin_request(line: &str, units: &mut [Unit]) -> Option<Request> {
         ("pause", _) => Some(Request::Pause),
         ("resume", _) => Some(Request::Resume),
         _ => None,
-    }
-}
-
-/// Cleans up after a client that has run a program in a service. If the program still runs, the client was killed.
-fn end_exec(client: u32) {
-    // crun has put the program into a process group of its own.
-    let group = read_pid(&exec_file(client, "pid")).and_then(|pid| getpgid(Some(pid)).ok());
-    if let Some(group) = group.filter(|group| !group.is_init()) {
-        let _ = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
-    }
-    for extension in ["json", "pid"] {
-        let _ = fs::remove_file(exec_file(client, extension));
     }
 }

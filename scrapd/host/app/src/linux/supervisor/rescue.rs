@@ -4,18 +4,17 @@
 
 use std::io::Write as _;
 
-use rustix::process::{Signal, kill_process};
-
-use super::{Request, Supervisor, end_exec};
-use crate::linux::commands::{DONE, RUNS, exec_file};
-use crate::linux::read_pid;
+use super::{Request, Supervisor};
+use crate::linux::commands::{DONE, RUNS};
 
 impl Supervisor {
     /// Answers the clients whose service has no processes, and releases the services without a client.
     pub(super) fn serve_rescues(&mut self) {
         let is_held = self.is_held();
         for unit in &mut self.units {
-            let was_replaced = std::mem::take(&mut unit.is_replaced);
+            let was_replaced = unit.is_replaced;
+            unit.is_replaced =
+                self.abandoned.iter().any(|it| it.in_place_of.as_ref() == Some(&unit.name));
             for (socket, request) in &mut self.clients {
                 let client = match request {
                     Request::Rescue(client, name) if *name == unit.name => *client,
@@ -49,10 +48,4 @@ impl Supervisor {
             }
         }
     }
-}
-
-/// Ends the container of a client that is gone.
-pub(super) fn kill(client: u32) {
-    let _has_ended = read_pid(&exec_file(client, "pid")).map(|it| kill_process(it, Signal::KILL));
-    end_exec(client);
 }
