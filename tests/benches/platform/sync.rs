@@ -33,6 +33,10 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
         .await?;
     let with = measure().await?;
     let idle = idle_snapshots(&lab).await?;
+    // The first downloads can overlap with the copies of their file.
+    lab.apply(&post::manifest("standard")).await?;
+    lab.wait_for_grain(NAME, "is asynchronous", |grain| grain.status.sync.is_none()).await?;
+    let unheld_mib = without.download_mib.max(download().await?);
     let plain_ms = median(plain::rounds(&lab, 40).await?);
     let added = with.commit_ms - without.commit_ms;
     println!(
@@ -52,7 +56,7 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
     println!(
         "   request                {request:.2} ms, without sync {before:.2} ms (target: at most 1 ms more)"
     );
-    let (rate, before) = (with.download_mib, without.download_mib);
+    let (rate, before) = (with.download_mib, unheld_mib);
     println!(
         "   download               {rate:.0} MiB/s, without sync {before:.0} MiB/s; ratio {:.2} (target: at least 0.9)",
         rate / before
@@ -61,30 +65,29 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
     lab.end().await
 }
 
-async fn measure() -> anyhow::Result<Figures> {
-    let http = scrap_wire::plain_client().build()?;
-    let get = async |path: &str| {
+/// Repeats a request, and returns the median of its seconds.
+async fn get(path: &str, count: u32) -> anyhow::Result<f64> {
+    let (http, mut times) = (scrap_wire::plain_client().build()?, Vec::new());
+    for _ in 0..count {
         let began = Instant::now();
         let mut response =
             http.get(format!("http://{ADDRESS}/{path}")).send().await?.error_for_status()?;
         while response.chunk().await?.is_some() {}
-        anyhow::Ok(began.elapsed().as_secs_f64())
-    };
-    let (mut requests, mut downloads) = (Vec::new(), Vec::new());
-    for _ in 0..15 {
-        downloads.push(f64::from(DOWNLOAD_MIB) / get("large").await?);
+        times.push(began.elapsed().as_secs_f64());
     }
-    for _ in 0..1000 {
-        requests.push(get("").await? * 1000.0);
-    }
+    Ok(median(times))
+}
+
+/// Returns the mebibytes per second of a download.
+async fn download() -> anyhow::Result<f64> {
+    Ok(f64::from(DOWNLOAD_MIB) / get("large", 75).await?)
+}
+
+async fn measure() -> anyhow::Result<Figures> {
+    let (download_mib, request_ms) = (download().await?, get("", 1000).await? * 1000.0);
     let (one, many) = (commits(1).await?, commits(16).await?);
     let rates = [&one, &many].map(|times| times.len() as f64 / SERIES.as_secs_f64());
-    Ok(Figures {
-        commit_ms: median(one),
-        rates,
-        request_ms: median(requests),
-        download_mib: median(downloads),
-    })
+    Ok(Figures { commit_ms: median(one), rates, request_ms, download_mib })
 }
 
 /// Lets clients insert rows for some time. Returns the milliseconds of each commit.
