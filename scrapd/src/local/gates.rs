@@ -25,6 +25,8 @@ use tokio::sync::{Notify, oneshot};
 const HELD_MAX: usize = 2048;
 /// A round waits at most this long for the clients of the last one.
 const GATHER_MAX: Span = Span::from_ms(30);
+/// The pause after several packets. The next ones then share one wake-up and one check for writes.
+const BURST_PAUSE: Duration = Duration::from_micros(20);
 /// The reports cover this time.
 const REPORTED: Span = Span::from_secs(60);
 
@@ -115,6 +117,10 @@ impl Gates {
                 if self.admit(grain, packets.iter().copied().map(Answer::Packet), false) {
                     news.notify_one();
                 }
+            }
+            #[expect(clippy::disallowed_methods, reason = "this thread belongs to no runtime")]
+            if answers.len() > 1 {
+                std::thread::sleep(BURST_PAUSE);
             }
         }
     }
