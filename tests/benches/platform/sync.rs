@@ -36,7 +36,7 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
     // The first downloads can overlap with the copies of their file.
     lab.apply(&post::manifest("standard")).await?;
     lab.wait_for_grain(NAME, "is asynchronous", |grain| grain.status.sync.is_none()).await?;
-    let unheld_mib = without.download_mib.max(download().await?);
+    let baseline_mib = without.download_mib.max(download().await?);
     let plain_ms = median(plain::rounds(&lab, 40).await?);
     let added = with.commit_ms - without.commit_ms;
     println!(
@@ -56,7 +56,7 @@ pub(crate) async fn sync() -> anyhow::Result<()> {
     println!(
         "   request                {request:.2} ms, without sync {before:.2} ms (target: at most 1 ms more)"
     );
-    let (rate, before) = (with.download_mib, unheld_mib);
+    let (rate, before) = (with.download_mib, baseline_mib);
     println!(
         "   download               {rate:.0} MiB/s, without sync {before:.0} MiB/s; ratio {:.2} (target: at least 0.9)",
         rate / before

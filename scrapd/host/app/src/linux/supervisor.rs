@@ -158,7 +158,7 @@ impl Supervisor {
             self.watcher.read();
             self.reap();
             self.read_requests();
-            self.abandoned.retain(|it| !it.end());
+            self.abandoned.retain(|it| !it.try_kill());
             let answer = self.pause_or_resume();
             self.serve_rescues();
             self.advance();
@@ -178,7 +178,7 @@ impl Supervisor {
             let deadlines = self.units.iter().filter_map(|it| it.deadline(self.is_held()));
             wait(
                 files,
-                deadlines.chain(self.abandoned.first().map(|_| abandoned::next_look())).min(),
+                deadlines.chain(self.abandoned.first().map(|_| abandoned::next_poll())).min(),
             );
         }
     }

@@ -22,7 +22,7 @@ pub(super) struct Abandoned {
 }
 
 /// Returns when to read the pid files again.
-pub(super) fn next_look() -> Instant {
+pub(super) fn next_poll() -> Instant {
     Instant::now() + Duration::from_millis(10)
 }
 
@@ -32,7 +32,7 @@ impl Abandoned {
     }
 
     /// Kills the program and removes its files. Returns `false` if crun has yet to start it.
-    pub(super) fn end(&self) -> bool {
+    pub(super) fn try_kill(&self) -> bool {
         let pid_file = exec_file(self.client, "pid");
         match read_pid(&pid_file) {
             // It is the first process of its container.
