@@ -382,10 +382,7 @@ impl AgentState {
 
     fn record_sent(&mut self, grain: GrainId, node: NodeId, guid: Guid, bytes: u64, ms: u64) {
         let copy = self.facts.copies.entry((grain, node)).or_default();
-        copy.record_stream(guid, clock::boot_time());
-        if let Some(data) = self.facts.data.get(&grain) {
-            copy.forget_pruned(data);
-        }
+        copy.record_stream(guid, self.facts.data.get(&grain), clock::boot_time());
         let stream = self.streams.entry((grain, node)).or_default();
         stream.sending = None;
         stream.rounds = stream.rounds.saturating_add(1);

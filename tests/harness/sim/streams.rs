@@ -134,8 +134,9 @@ impl Sim {
         }
         let machine = &mut self.machines[at];
         let last_contact = machine.now(self.now).boot;
+        let data = machine.datasets.get(&grain).map(|dataset| dataset.facts(None, 0, 0));
         let known = machine.copies.entry((grain, node)).or_default();
-        known.facts.record_stream(to, last_contact);
+        known.facts.record_stream(to, data.as_ref(), last_contact);
         known.rounds += 1;
         known.rate = if bytes > 0 { self.rate } else { known.rate };
         let had_error = known.error.take().is_some();

@@ -86,25 +86,21 @@ impl CopyFacts {
         self.snapshots.as_deref().or(self.before.as_deref())
     }
 
-    /// Forgets snapshots that the owner has pruned, so that the list does not grow with every round.
-    pub fn forget_pruned(&mut self, data: &DataFacts) {
-        let own = || data.snapshots.iter().chain(&data.bookmarks);
-        if let Some(known) =
-            self.snapshots.as_mut().filter(|it| it.len() > own().count().saturating_mul(2))
-        {
-            let newest = known.last().copied();
-            known.retain(|guid| Some(*guid) == newest || own().any(|it| it.guid == *guid));
-        }
-    }
-
-    /// Records that the copy received a stream.
-    pub fn record_stream(&mut self, guid: Guid, now: BootTime) {
+    /// Records that the copy received a stream. Forgets the snapshots that the owner's `data` no longer has, so that
+    /// the list does not grow with every round.
+    pub fn record_stream(&mut self, guid: Guid, data: Option<&DataFacts>, now: BootTime) {
         self.identical_answers = 0;
         self.last_contact = Some(now);
         self.missed = None;
-        let snapshots = self.snapshots.get_or_insert_default();
-        if !snapshots.contains(&guid) {
-            snapshots.push(guid);
+        let known = self.snapshots.get_or_insert_default();
+        if !known.contains(&guid) {
+            known.push(guid);
+        }
+        let Some(data) = data else { return };
+        let own = || data.snapshots.iter().chain(&data.bookmarks);
+        if known.len() > own().count().saturating_mul(2) {
+            let newest = known.last().copied();
+            known.retain(|guid| Some(*guid) == newest || own().any(|it| it.guid == *guid));
         }
     }
 }

@@ -278,7 +278,7 @@ fn copy_without_streams_is_queried() {
     for (ago, expected) in [(due - 1, [].as_slice()), (due, &["query the copy of web on node 2"])] {
         let mut known = CopyFacts::default();
         known.record_answer(states("1.4"), BootTime(0));
-        known.record_stream(snapshot("1.5").guid, BootTime(now - ago));
+        known.record_stream(snapshot("1.5").guid, None, BootTime(now - ago));
         owner.copies.insert((WEB, NodeId(2)), known);
         assert_eq!(orders(&world, 1, &owner), expected, "{ago} ms ago");
     }
