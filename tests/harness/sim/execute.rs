@@ -31,7 +31,7 @@ impl Sim {
             let source = format!("{}/agent", self.machines[at].name);
             self.log_line(&source, &text);
         }
-        self.trace.note(self.now, format_args!("{at} {action} {action:?}"));
+        self.trace.action(self.now, at, &action);
         let machine = &self.machines[at];
         if let HostAction::Report { command } = &action
             && !may_propose(&machine.cluster, machine.id, command)

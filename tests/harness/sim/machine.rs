@@ -293,8 +293,18 @@ impl SimMachine {
     /// Returns the facts for `plan_node`.
     #[must_use]
     pub fn host_facts(&self, sizes: &BTreeMap<GrainId, (u64, u64)>) -> HostFacts {
+        self.facts_of(None, sizes)
+    }
+
+    /// Returns the facts of this host. With `only`, they lack the datasets and copies of other grains.
+    pub(super) fn facts_of(
+        &self,
+        only: Option<GrainId>,
+        sizes: &BTreeMap<GrainId, (u64, u64)>,
+    ) -> HostFacts {
         let size = |grain: &GrainId| sizes.get(grain).copied().unwrap_or((0, 1));
-        let data = self.datasets.iter().map(|(grain, dataset)| {
+        let counts = |grain: GrainId| only.is_none_or(|only| only == grain);
+        let data = self.datasets.iter().filter(|it| counts(*it.0)).map(|(grain, dataset)| {
             let (base, write) = size(grain);
             (*grain, dataset.facts(self.dirty.get(grain).copied(), base, write))
         });
@@ -312,7 +322,8 @@ impl SimMachine {
             };
             (*key, facts)
         });
-        let copies = self.copies.iter().map(|(key, known)| (*key, known.facts.clone()));
+        let copies = self.copies.iter().filter(|((grain, _), _)| counts(*grain));
+        let copies = copies.map(|(key, known)| (*key, known.facts.clone()));
         HostFacts {
             missing: self.missing.clone(),
             incomplete: BTreeSet::new(),

@@ -71,8 +71,8 @@ impl Sim {
             return Err("the dataset of the receiver is in use".to_owned());
         }
         let known = receiver.cluster.grains.get(&grain);
-        admit(receiver.id, &receiver.cluster, known, &offer, &receiver.host_facts(&self.sizes))
-            .map_err(|error| error.to_string())
+        let host = receiver.facts_of(Some(grain), &self.sizes);
+        admit(receiver.id, &receiver.cluster, known, &offer, &host).map_err(|it| it.to_string())
     }
 
     /// Updates the owner's record of the snapshots of a copy.

@@ -1,8 +1,10 @@
 //! Counts the events of a run and hashes them. Equal runs have equal hashes.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use scrap_decide::apply::Applied;
+use scrap_decide::node::HostAction;
 use scrap_decide::state::cluster::Outcome;
 use scrap_schema::command::{AssignCause, Command};
 
@@ -10,6 +12,8 @@ use scrap_schema::command::{AssignCause, Command};
 #[derive(Debug, Default)]
 pub struct SimTrace {
     hasher: blake3::Hasher,
+    /// Hash of the time, kind and lock of each action. Their descriptions would take an eighth of a run.
+    actions: DefaultHasher,
     /// Description of every action and entry, if requested.
     pub lines: Option<Vec<String>>,
     /// Counters of the run so far.
@@ -63,6 +67,14 @@ impl SimTrace {
         }
     }
 
+    /// Records that a machine begins an action.
+    pub(super) fn action(&mut self, now: u64, at: usize, action: &HostAction) {
+        (now, at, std::mem::discriminant(action), action.lock()).hash(&mut self.actions);
+        if let Some(lines) = &mut self.lines {
+            lines.push(format!("{now} {at} {action} {action:?}"));
+        }
+    }
+
     /// Records a committed entry.
     pub(super) fn entry(&mut self, now: u64, command: &Command, applied: &Applied) {
         let mut entry = format!("{now} ").into_bytes();
@@ -92,6 +104,11 @@ impl SimTrace {
     /// Returns the hash as text.
     #[must_use]
     pub fn hash(&self) -> String {
-        self.hasher.finalize().to_hex().to_string()
+        self.hasher
+            .clone()
+            .update(&self.actions.finish().to_le_bytes())
+            .finalize()
+            .to_hex()
+            .to_string()
     }
 }

@@ -270,7 +270,7 @@ impl fmt::Display for StopReason {
 }
 
 /// A lock for actions: two actions with the same lock never run at the same time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ActionLock {
     /// Changes of the role, the options or the content of a dataset.
     Dataset(GrainId),
