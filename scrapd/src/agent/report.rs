@@ -27,13 +27,19 @@ const GONE: &str =
 /// Updates the reports of all grains, and then wakes the renewals if the leader may wait for a change.
 pub(super) fn refresh(local: &LocalNode) {
     // The lock of the replicated state always comes before the one of the agent.
-    let has_operations = local.consensus.read(|cluster| {
+    let has_awaited = local.consensus.read(|cluster| {
         local.agent.with(|state| state.reports = Some(all_reports(local.me, cluster, state)));
-        cluster.grains.values().any(|grain| grain.operation.is_some())
+        cluster.grains.values().any(|grain| is_awaited(local.me, cluster, grain))
     });
-    if has_operations {
+    if has_awaited {
         local.agent.reports_updated.notify_one();
     }
+}
+
+/// Returns whether the leader may wait for the report of a grain: in an operation, or in a failover to its synchronous
+/// copy on this node.
+fn is_awaited(me: NodeId, cluster: &Cluster, grain: &Grain) -> bool {
+    grain.operation.is_some() || sync_copy_after_stop(cluster, grain, me).is_some()
 }
 
 /// Returns the reports of all grains that have data here or soon get a copy, run here, or are owned by this node.
