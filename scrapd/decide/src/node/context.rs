@@ -10,7 +10,7 @@ use scrap_schema::unit::Span;
 use crate::facts::host::{ActionLock, DataFacts, Dirty, HostAction, HostFacts, Pause, RunFacts};
 use crate::state::cluster::{Cluster, Grain};
 
-/// Longest time for which a grain that has not answered yet takes precedence over other work.
+/// Longest time for which the start of a grain takes precedence over other work.
 const WARM_UP_MAX: Span = Span::from_secs(3);
 
 /// A grain, its data on this node, and everything else that the decisions about it need.
@@ -82,11 +82,14 @@ impl<'a> GrainContext<'a> {
             && (self.host.busy.contains(&lock) || is_planned())
     }
 
+    /// Returns whether the grain was started here a moment ago.
+    pub(crate) fn is_just_started(self) -> bool {
+        self.run.is_some_and(|run| run.alive && self.now.boot.since(run.since) < WARM_UP_MAX)
+    }
+
     /// Returns whether the grain was started here a moment ago, and has not answered yet.
     pub(crate) fn is_warming_up(self) -> bool {
-        self.run.is_some_and(|run| {
-            run.alive && run.ready.is_none() && self.now.boot.since(run.since) < WARM_UP_MAX
-        })
+        self.is_just_started() && self.run.is_some_and(|run| run.ready.is_none())
     }
 
     /// Returns the pause of a grain that is alive.

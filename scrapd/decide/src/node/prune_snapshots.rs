@@ -61,7 +61,7 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
         };
         !actions.iter().any(ends_here)
     });
-    if !snapshots.is_empty() {
+    if rounds::is_worth_pruning(data, &snapshots) {
         actions.push(HostAction::Prune { grain, snapshots });
     }
 }
@@ -116,7 +116,14 @@ fn bases(context: GrainContext<'_>, data: &DataFacts) -> BTreeSet<Guid> {
                     let mut owners = context.grain.epoch_history.iter();
                     it.is_round() && owners.any(|by| (by.epoch, by.node) == (it.name.epoch, node))
                 };
-                bases.extend(before.filter(|it| !is_its_round(it)).map(|snapshot| snapshot.guid));
+                // The copy has received the recorded snapshot, so it ends at no earlier round.
+                let pinned = context.grain.pinned_copy_bases.get(&node).copied().flatten();
+                let pinned = data.snapshots.iter().find(|it| Some(it.guid) == pinned);
+                let is_passed = |it: &Snapshot| {
+                    it.is_round() && pinned.is_some_and(|pinned| it.name.seq < pinned.name.seq)
+                };
+                let possible = before.filter(|it| !is_its_round(it) && !is_passed(it));
+                bases.extend(possible.map(|snapshot| snapshot.guid));
             }
         }
     }

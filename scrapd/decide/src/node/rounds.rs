@@ -126,8 +126,7 @@ fn on_its_way<'a>(context: GrainContext<'_>, data: &'a DataFacts, node: NodeId) 
 /// because a first copy can take hours.
 pub(super) fn prunable(context: GrainContext<'_>, data: &DataFacts) -> Vec<Guid> {
     let GrainContext { me, cluster, grain, .. } = context;
-    let is_quiet = data.snapshots.last().is_some_and(|newest| !newest.is_round());
-    let least = if is_quiet { 1 } else { PRUNED_AT_ONCE };
+    let least = pruned_at_once(data);
     if data.snapshots.iter().filter(|it| it.is_round()).count() < least {
         return Vec::new();
     }
@@ -137,4 +136,15 @@ pub(super) fn prunable(context: GrainContext<'_>, data: &DataFacts) -> Vec<Guid>
         rounds.retain(|round| sent.iter().all(|it| it.guid != *round));
     }
     if rounds.len() >= least { rounds } else { Vec::new() }
+}
+
+/// Returns whether to prune these snapshots now: there are enough rounds, or a snapshot that is none.
+pub(super) fn is_worth_pruning(data: &DataFacts, guids: &[Guid]) -> bool {
+    guids.len() >= pruned_at_once(data)
+        || data.snapshots.iter().any(|it| !it.is_round() && guids.contains(&it.guid))
+}
+
+/// Returns the smallest number of rounds that are pruned together. After a regular snapshot, the grain may be idle.
+fn pruned_at_once(data: &DataFacts) -> usize {
+    if data.snapshots.last().is_some_and(Snapshot::is_round) { PRUNED_AT_ONCE } else { 1 }
 }

@@ -38,7 +38,9 @@ pub(super) fn own_head(context: GrainContext<'_>, data: &DataFacts, actions: &mu
         actions.push(HostAction::Snapshot { grain, name });
     }
     let generation = context.grain.dataset_generation();
-    if data.described < generation && !context.is_being_started(actions) {
+    // Writing the metadata locks the dataset, so it would delay the first rounds and their answers.
+    let has_first_rounds = || context.is_just_started() && context.cluster.is_gated(context.grain);
+    if data.described < generation && !context.is_being_started(actions) && !has_first_rounds() {
         actions.push(HostAction::WriteMetadata { grain, generation });
     }
 }

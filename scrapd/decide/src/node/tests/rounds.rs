@@ -7,7 +7,9 @@ use scrap_schema::time::{BootTime, Timestamp};
 
 use super::{head, held, host, orders, running};
 use crate::fixture::{TestCluster, WEB, snapshot};
-use crate::node::{ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, plan_node};
+use crate::node::{
+    ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, HostAction, RunFacts, plan_node,
+};
 use crate::state::cluster::SyncInterruption;
 
 #[test]
@@ -76,5 +78,54 @@ fn diverged_copy_gets_its_stream_soon_if_answers_wait_for_it() {
             is_sent,
             "{orders:?}"
         );
+    }
+}
+
+#[test]
+fn metadata_waits_for_the_first_rounds_after_a_start() {
+    let (lossless, standard) = (Policy::lossless().1, Policy::standard());
+    for (policy, ago, waits) in
+        [(&lossless, 500, true), (&lossless, 3_000, false), (&standard, 500, false)]
+    {
+        let mut world = TestCluster::web(&[2]);
+        world.cluster.policies.get_mut(&world.cluster.grains[&WEB].spec.policy).unwrap().policy =
+            policy.clone();
+        let since = world.now.boot;
+        world.wait(ago);
+        let mut host = host(&world, 1_000);
+        host.runs.insert(WEB, RunFacts { since, ..running(1, true) });
+        host.data.insert(WEB, DataFacts { described: 0, ..head("1.4", 1) });
+        let orders = orders(&world, 1, &host);
+        let is_planned = orders.iter().any(|order| order.starts_with("write the metadata"));
+        assert_eq!(is_planned, !waits, "after {ago} ms: {orders:?}");
+    }
+}
+
+#[test]
+fn new_owner_keeps_only_the_rounds_at_which_an_unreachable_copy_can_end() {
+    // The recorded snapshot of the copy, and how many of 60 rounds are pruned. Nine are too few to delay an answer.
+    for (pinned, expected) in [(Some("1.50"), Some(49)), (Some("1.10"), None), (None, None)] {
+        let mut world = TestCluster::web(&[2, 3]);
+        let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+        grain.sync.copy = Some(NodeId(3));
+        grain.pinned_copy_bases.insert(NodeId(2), pinned.map(|it| snapshot(it).guid));
+        let mut host = host(&world, 1_000);
+        let line: Vec<String> = (1..=60).map(|seq| format!("1.{seq}")).collect();
+        let mut data = head(&line.join(" "), 1);
+        data.snapshots.iter_mut().for_each(|it| it.name.purpose = Purpose::Round);
+        host.data.insert(WEB, data);
+        let snapshots = Some(vec![snapshot("1.60").guid]);
+        host.copies.insert((WEB, NodeId(3)), CopyFacts { snapshots, ..CopyFacts::default() });
+        let missed = Some(Timestamp(2_000_000_000));
+        host.copies.insert((WEB, NodeId(2)), CopyFacts { missed, ..CopyFacts::default() });
+        let retry_at = BootTime(u64::MAX);
+        let failure = ActionFailure { attempts: 99, retry_at, why: "no route".into() };
+        host.failed.insert(ActionLock::Copy(WEB, NodeId(2)), failure);
+        let actions = plan_node(NodeId(1), &world.cluster, &host, world.now);
+        let pruned = actions.into_iter().find_map(|action| {
+            let HostAction::Prune { snapshots, .. } = action else { return None };
+            Some(snapshots.len())
+        });
+        assert_eq!(pruned, expected, "{pinned:?}");
     }
 }
