@@ -10,7 +10,7 @@ use crate::facts::freshness::lacks_at_most;
 use crate::facts::host::{DataFacts, DatasetRole};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{Cluster, Grain, Stage, Task};
-use crate::state::rules::{policy_for, series_id};
+use crate::state::rules::{policy_for, series_id, sync_copy_after_stop};
 
 /// The snapshots of a grain may use this many times its disk limit.
 const HISTORY_MAX: u64 = 4;
@@ -73,6 +73,10 @@ pub(crate) fn unneeded_rounds(
     grain: &Grain,
     data: &DataFacts,
 ) -> Vec<Guid> {
+    // The next epoch starts at a reported round, even if the former owner has sent another snapshot since.
+    if sync_copy_after_stop(cluster, grain, me).is_some() {
+        return Vec::new();
+    }
     let is_needed = needed_snapshots(cluster, grain, data, grain.sync.copy != Some(me));
     let of_operations = needed_by_operations(cluster, grain, data);
     let rounds = data.snapshots.iter().filter(|it| it.is_round() && !is_needed(it));
