@@ -163,6 +163,7 @@ impl Sim {
             let unsynced = unfrozen.last(lost);
             dataset.head = dataset.head.without(&unsynced);
             self.judge.discarded.entry(*grain).or_default().join(&unsynced);
+            self.judge.acknowledged.entry(*grain).and_modify(|it| *it = it.without(&unsynced));
         }
         self.kill(at);
         self.restore_older_state(at, entries_back);
@@ -211,6 +212,7 @@ impl Sim {
         let orphans = std::mem::take(&mut machine.orphans).into_iter();
         let orphans = orphans.map(|((grain, _), orphan)| (grain, orphan.content));
         for (grain, content) in removed.chain(orphans) {
+            self.judge.on_failed_disks.entry(grain).or_default().join(&content);
             self.record_possible_loss(grain, content);
         }
         self.machines[at].templates.clear();

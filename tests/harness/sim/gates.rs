@@ -16,9 +16,7 @@ use scrap_schema::time::BootTime;
 
 use super::Sim;
 use super::disk::Content;
-
-/// A stream that a copy has confirmed can be lost with its disk for this long before the owner notices it.
-const DISK_FAILURE_KNOWN_MS: u64 = 10_000;
+use super::machine::SimMachine;
 
 /// The numbers of the writes that one answer acknowledges: in the grain, and in its volumes.
 pub(super) type Writes = Vec<(GrainId, u32)>;
@@ -128,16 +126,16 @@ impl Sim {
         self.judge.acknowledged.entry(grain).or_default().write(write);
         let is_promised =
             self.committed.grains.get(&grain).is_some_and(|it| it.sync.copy.is_some());
-        if !is_promised
-            || self.disk_failed_at.is_some_and(|at| self.now < at + DISK_FAILURE_KNOWN_MS)
-        {
+        if !is_promised {
             return;
         }
         let mut written = Content::default();
         written.write(write);
         let others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
-        let mut copies = others.filter_map(|(_, other)| other.datasets.get(&grain));
-        if !copies.any(|copy| written.without(&copy.head).is_empty()) {
+        let copies = others.filter_map(|(_, other)| Some(&other.datasets.get(&grain)?.head));
+        // The disk of a copy can fail between its confirmation and the answer.
+        let mut copies = copies.chain(self.judge.on_failed_disks.get(&grain));
+        if !copies.any(|copy| written.without(copy).is_empty()) {
             let name = self.name(grain);
             self.report_violation(format!(
                 "grain {name} acknowledges a write that no other node has"
@@ -161,7 +159,9 @@ impl Sim {
     /// Returns whether a node has applied the stop of a grain. Until then, its reports can lack later rounds.
     fn has_seen_stop(&self, cluster: &Cluster, grain: &Grain, node: NodeId) -> bool {
         let machine = self.machine_of(node).map(|at| &self.machines[at]);
-        let Some(applied) = machine.filter(|it| it.daemon).map(|it| &it.cluster) else {
+        // After a power cut, a daemon applies again what it had seen, before it acts.
+        let acts = |it: &&SimMachine| it.registered.is_some_and(|index| index <= it.cluster.index);
+        let Some(applied) = machine.filter(acts).map(|it| &it.cluster) else {
             return true;
         };
         let seen =

@@ -41,6 +41,8 @@ pub struct Judge {
     pub ledger: BTreeMap<GrainId, Vec<Timestamp>>,
     /// The writes of each grain whose answer has left its node.
     pub(super) acknowledged: BTreeMap<GrainId, Content>,
+    /// The writes of each grain that were on disks that have failed.
+    pub(super) on_failed_disks: BTreeMap<GrainId, Content>,
     /// Content from which each grain continued in its present epoch.
     pub(super) base: BTreeMap<GrainId, Content>,
     /// Summary of the log.

@@ -41,9 +41,15 @@ pub(super) fn end_all_faults(sim: &mut Sim) -> Result<()> {
     arm_all(sim);
     let end = sim.now + HEALED_WITHIN_MS;
     let healed = sim.now;
+    let mut leads_at = healed + LEADS_WITHIN_MS;
     while sim.now < end && sim.judge.violations.is_empty() {
         sim.step();
-        if sim.now == healed + LEADS_WITHIN_MS {
+        // Late messages can make the leader switch off a voter that it needs.
+        let is_switched_off = sim.now < healed + POWERED_WITHIN_MS
+            && sim.voters().into_iter().any(|at| !sim.machines[at].up);
+        if sim.now == leads_at && is_switched_off && sim.leader().is_none() {
+            leads_at += LEADS_WITHIN_MS;
+        } else if sim.now == leads_at {
             ensure!(sim.leader().is_some(), "there is no leader 10 s after the end of all faults");
             arm_all(sim);
             sim.restore_mains_power();
