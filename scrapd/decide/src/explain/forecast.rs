@@ -173,7 +173,7 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
         let anchors = Anchors::of(&replayed.cluster);
         for (forecast, (grain, owner)) in grains.iter_mut().zip(&hit) {
             match replayed.assigned.get(&grain.id) {
-                Some(to) if is_left_silent(cluster, grain, &lost, to.id) => {
+                Some(to) if is_left_silent(input, grain, &lost, to.id) => {
                     (forecast.outcome, forecast.breaks_policy) = (ForecastOutcome::Silent, false);
                     forecast.notes.push(format!("it starts on {}", to.node));
                 }
@@ -191,7 +191,7 @@ pub fn forecast(input: ForecastInput<'_>, failure: Failure) -> Forecast {
         let loses_copy = copies.any(|node| lost.contains(&node));
         if !keeps_quorum && cluster.is_under_lease(grain) {
             grains.push(GrainForecast { outcome: ForecastOutcome::Stops, ..down(other) });
-        } else if loses_copy && (!keeps_quorum || is_left_silent(cluster, grain, &lost, owner.id)) {
+        } else if loses_copy && (!keeps_quorum || is_left_silent(input, grain, &lost, owner.id)) {
             let outcome = ForecastOutcome::Silent;
             grains.push(GrainForecast { outcome, breaks_policy: false, ..down(other) });
         }
@@ -326,9 +326,9 @@ impl GrainForecast {
     }
 }
 
-/// Returns whether the answers of a grain on the node `owner` would wait for a copy that does not exist yet.
+/// Returns whether the answers of a grain on the node `owner` would wait for a copy, because none with room is left.
 fn is_left_silent(
-    cluster: &Cluster,
+    ForecastInput { cluster, observed, .. }: ForecastInput<'_>,
     grain: &Grain,
     lost: &BTreeSet<NodeId>,
     owner: NodeId,
@@ -336,8 +336,9 @@ fn is_left_silent(
     let is_left =
         |node: &NodeId| *node != owner && !lost.contains(node) && cluster.is_online(*node);
     cluster.awaited_by(grain).any(|it| {
+        let has_room = |node: &NodeId| is_left(node) && !observed.lacks_room_for_rounds(*node, it);
         !cluster.policy_of(it).replicate.continues_without_copy()
-            && !it.standbys.iter().any(is_left)
+            && !it.standbys.iter().any(has_room)
     })
 }
 

@@ -7,7 +7,7 @@ use expect_test::expect;
 use scrap_schema::codes::{Finding, FindingCode};
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::{Epoch, GrainId};
-use scrap_schema::node::{GrainReport, NodeRole};
+use scrap_schema::node::{GrainReport, NodeRole, PoolFacts};
 use scrap_schema::spec::Policy;
 use scrap_schema::unit::Bytes;
 
@@ -181,6 +181,10 @@ fn synchronous_grain_loses_nothing_and_needs_a_further_copy() {
     expect![[r#"
         notes silent: its answers wait until it has a synchronous copy again; a new copy begins a minute after the failure, if a node has room for it
     "#]].assert_eq(&describe(&world, Failure::Node("n2".parse().unwrap())));
+    let full = PoolFacts { used: Bytes(99), free: Bytes(1), ..PoolFacts::default() };
+    world.observed.nodes.get_mut(&NodeId(3)).unwrap().pool = Some(full);
+    let forecast = describe(&world, n1());
+    assert!(forecast.starts_with("mail silent:"), "{forecast}");
 }
 
 #[test]

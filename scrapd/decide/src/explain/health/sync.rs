@@ -2,6 +2,7 @@
 
 use scrap_schema::api::{GrainState, SyncStatus, SyncView};
 use scrap_schema::codes::{Finding, FindingCode};
+use scrap_schema::id::NodeId;
 use scrap_schema::node::SyncReport;
 use scrap_schema::unit::Span;
 
@@ -56,7 +57,19 @@ pub(super) fn reason(input: &ViewInput<'_>, grain: &Grain, state: GrainState) ->
         SyncStatus::Starting | SyncStatus::Active => return None,
     };
     let message = input.cluster.describe_sync(grain);
-    Some(Finding::new(code, subjects("grains", [&grain.name]), message).since(since))
+    let finding = Finding::new(code, subjects("grains", [&grain.name]), message).since(since);
+    Some(Finding { hint: space_hint(input, grain).or(finding.hint), ..finding })
+}
+
+/// Returns how to free space, if a full pool interrupts the rounds of a grain.
+fn space_hint(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
+    let mut nodes = grain.owner.into_iter().chain(grain.standbys.iter().copied());
+    let is_full =
+        |it: &NodeId| input.is_online(*it) && input.observed.lacks_room_for_rounds(*it, grain);
+    let (node, policy) = (input.node_label(nodes.find(is_full)?), &grain.spec.policy);
+    Some(format!(
+        "free space on node {node}, for example by keeping fewer `snapshots`: scrapctl edit policy {policy}"
+    ))
 }
 
 /// Refuses a change that makes the policy of a grain synchronous while its owner cannot hold its answers. `after` is the

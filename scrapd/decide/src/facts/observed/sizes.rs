@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use scrap_schema::id::{GrainId, Name, NodeId};
-use scrap_schema::node::{DataReport, POOL_FULL_PERCENT};
+use scrap_schema::node::{DataReport, POOL_FULL_PERCENT, POOL_SYNC_PERCENT};
 use scrap_schema::spec::Amounts;
 
 use super::{Observed, SizePart, TimerKey};
@@ -113,6 +113,12 @@ impl Observed {
     /// Returns the pool of a node that has the data of a grain, or would get it. `None`: the main pool.
     pub(crate) fn volume_pool(&self, node: NodeId, grain: &Grain) -> Option<&Name> {
         Some(self.nodes.get(&node)?.volume_pool(Some(grain.id), &grain.spec)?.0)
+    }
+
+    /// Returns whether the pool of a node is too full even for the rounds of a synchronous grain.
+    pub(crate) fn lacks_room_for_rounds(&self, node: NodeId, grain: &Grain) -> bool {
+        let pool = self.nodes.get(&node).and_then(|it| it.pool_of(Some(grain.id), &grain.spec));
+        pool.and_then(|it| it.percent()).is_some_and(|percent| percent > POOL_SYNC_PERCENT)
     }
 
     /// Returns the size of the files that a node has of a grain.
