@@ -290,13 +290,21 @@ impl ZfsBackend {
                 )));
             }
         }
-        self.release_before_destroy(&doomed).await?;
-        let doomed: Vec<String> = doomed.iter().map(|snap| snap.full.clone()).collect();
-        self.destroy_snapshots(&found.name, &doomed).await?;
+        // The hold of another program keeps only its own snapshot.
+        let (mut released, mut kept) = (Vec::new(), Ok(()));
+        for snap in doomed {
+            match self.release_before_destroy(&[snap]).await {
+                Ok(()) => released.push(snap.full.clone()),
+                Err(held @ Cause::Held(_)) => kept = Err(held),
+                Err(other) => return Err(other),
+            }
+        }
+        self.destroy_snapshots(&found.name, &released).await?;
+        kept?;
         if !are_rounds(&found) {
             return self.describe_dataset(&self.get_existing(found.id).await?).await;
         }
-        found.snaps.permanent.retain(|snap| !doomed.contains(&snap.full));
+        found.snaps.permanent.retain(|snap| !released.contains(&snap.full));
         let dataset = self.describe_dataset(&found).await?;
         held.cache(found);
         Ok(dataset)

@@ -299,7 +299,14 @@ async fn manual_hold_is_reported() {
     let one = a.datasets.get(ID).await.unwrap().unwrap().snapshots[0].clone();
     let full = a.name(&format!("grains/{WEB}@{}", one.name));
     zfs(&["hold", "by-me", &full]);
-    assert_cause!(a.datasets.prune(WEB, &[one.guid]).await, Cause::Held(ref why) if why.contains("zfs hold"));
+    let two = a.datasets.get(ID).await.unwrap().unwrap().snapshots[1].guid;
+    snap(&a.datasets, 3).await;
+    assert_cause!(a.datasets.prune(WEB, &[one.guid, two]).await, Cause::Held(ref why) if why.contains("zfs hold"));
+    assert_eq!(
+        a.datasets.get(ID).await.unwrap().unwrap().snapshots.len(),
+        2,
+        "the other one is pruned"
+    );
     a.datasets.hold(WEB, one.guid, "last:2").await.unwrap();
     a.datasets.release(WEB, "last:2").await.unwrap();
     zfs(&["release", "by-me", &full]);
