@@ -160,6 +160,7 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
                 ActionLock::Limits(_)
                 | ActionLock::Dataset(_)
                 | ActionLock::Snapshots(_)
+                | ActionLock::Pruning(_)
                 | ActionLock::Metadata(_)
                 | ActionLock::Report(_)
                 | ActionLock::Lease => &works,

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use scrap_schema::api::{GrainState, GrainView, SyncStatus};
+use scrap_schema::api::{CopyView, GrainState, GrainView, SyncStatus};
 use scrap_tests::chaos::sync::{self, SyncOptions};
 use scrap_tests::cluster::wait_for;
 use scrap_tests::platform::post::sync_copy;
 use scrap_tests::platform::web_site::{WebServer, WebSite};
 use scrap_tests::platform::{Lab, LabSpec, SOON};
+use tokio::time::Instant;
 
 use crate::{launch, start_prepared_lab};
 
@@ -20,6 +21,16 @@ fn policy(keys: &str) -> String {
         "{{apiVersion: scrap/v1, kind: Policy, metadata: {{name: test}}, spec: {{\
          replicate: {{every: 1h, alertAfter: 2h, {keys}}}, failover: {{after: 0s, maxDataLoss: 2h}}}}}}"
     )
+}
+
+/// Fills the pool of a node with the file `/run/other/filler`, in a dataset that is not SCRAP's.
+async fn fill_pool(lab: &Lab, node: &str) -> anyhow::Result<()> {
+    let fill = format!(
+        "mkdir -p /run/other; zfs create -o mountpoint=/run/other -o compression=off {}-{node}/other; \
+         dd if=/dev/urandom of=/run/other/filler bs=1M 2>/dev/null || true",
+        lab.name
+    );
+    lab.sh(node, &fill).await.map(drop)
 }
 
 /// The grain `web`, and the pages that it has acknowledged.
@@ -152,12 +163,7 @@ async fn grain_without_a_copy_is_silent_or_continues_as_its_policy_says() -> any
     book.wait_for(SyncStatus::Active).await?;
 
     lab.apply(&policy("mode: sync, copies: 1, timeout: 2s")).await?;
-    let other = format!("{}-ben/other", lab.name);
-    let fill = format!(
-        "mkdir -p /run/other; zfs create -o mountpoint=/run/other -o compression=off {other}; \
-         dd if=/dev/urandom of=/run/other/filler bs=1M 2>/dev/null || true"
-    );
-    lab.sh("ben", &fill).await?;
+    fill_pool(&lab, "ben").await?;
     lab.wait_for_output(&["status"], "% full").await?;
     book.write().await?;
     let state = lab.api.grain("web").await?.status.sync.map(|sync| sync.state);
@@ -176,6 +182,63 @@ async fn grain_without_a_copy_is_silent_or_continues_as_its_policy_says() -> any
     })
     .await?;
     book.write().await?;
+    lab.end().await
+}
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn grain_answers_beside_a_foreign_hold_and_after_full_pools() -> anyhow::Result<()> {
+    let spec = LabSpec::default().option("--size", "256M").option("--timing", "fast");
+    let lab = start_prepared_lab(spec, WebServer::Busybox, 2).await?;
+    let mut book = Book::launch(&lab, "withoutCopy: wait, timeout: 2s", 2).await?;
+    book.write().await?;
+    let dataset = lab.dataset_of("ada", "web").await?;
+    let list = format!("zfs list -H -o name -t snapshot -r {dataset} | grep round | tail -1");
+    let round = lab.sh("ada", &list).await?;
+    lab.sh("ada", &format!("zfs hold by-me {round}")).await?;
+    wait_for(SOON, "pruning has failed", async || {
+        book.write().await?;
+        let log = std::fs::read_to_string(lab.dir.join("nodes/ada/scrapd.log"))?;
+        Ok(log.contains("has a `zfs hold`").then_some(()))
+    })
+    .await?;
+    book.write().await?;
+    lab.sh("ada", &format!("zfs release by-me {round}")).await?;
+
+    let keeping = |count: u32| {
+        let kept =
+            format!("snapshots: {{keepLast: {count}, keepHourly: 0, keepDaily: 0}}, failover");
+        let policy = policy("mode: sync, copies: 2, withoutCopy: wait, timeout: 2s");
+        policy.replace("every: 1h", "every: 1s").replace("failover", &kept)
+    };
+    lab.apply(&keeping(1000)).await?;
+    for _ in 0..8 {
+        let rewrite = "dd if=/dev/urandom of=/large bs=1M count=8 conv=notrunc,fsync";
+        lab.ctl(&["exec", "web", "--", "sh", "-c", rewrite]).await?;
+        let written = Instant::now();
+        let is_later = |copy: &CopyView| {
+            copy.lag_ms.is_some_and(|lag| u128::from(lag) < written.elapsed().as_millis())
+        };
+        let has_it = |it: &GrainView| it.status.copies.iter().all(is_later);
+        lab.wait_for_grain("web", "has copied the file", has_it).await?;
+    }
+    for node in ["ada", "ben", "cleo"] {
+        fill_pool(&lab, node).await?;
+    }
+    lab.wait_for_output(&["forecast", "--node", "ada"], "silent").await?;
+    lab.run_command(&["kill", "ada"]).await?;
+    lab.wait_for_grain("web", "has failed over", |it| it.status.last_failover.is_some()).await?;
+    lab.run_command(&["start", "ada"]).await?;
+    let hint = "by keeping fewer `snapshots`: scrapctl edit policy test";
+    wait_for(SOON, "the hint names the policy", async || {
+        assert!(book.try_write().await.is_err(), "a page was acknowledged without a copy");
+        Ok(lab.try_ctl(&["status"]).await?.combined().contains(hint).then_some(()))
+    })
+    .await?;
+    lab.apply(&keeping(1)).await?;
+    book.write().await?;
+    lab.wait_for_copies("web", 2).await?;
+    book.check().await?;
     lab.end().await
 }
 

@@ -126,7 +126,12 @@ pub fn start_deadline(
 /// Returns the actions that can begin now: the first one for each free lock. The others follow when it is done.
 fn startable_actions(host: &HostFacts, now: Now, mut actions: Vec<HostAction>) -> Vec<HostAction> {
     let mut taken = BTreeSet::new();
-    actions.retain(|action| host.is_free(action.lock(), now.boot) && taken.insert(action.lock()));
+    actions.retain(|action| {
+        let lock = action.lock();
+        !host.busy.contains(&lock)
+            && host.is_free(action.failure_lock(), now.boot)
+            && taken.insert(lock)
+    });
     actions
 }
 

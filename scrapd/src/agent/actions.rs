@@ -66,16 +66,16 @@ pub(super) fn plan(
             Vec::new()
         };
         actions.retain(&is_selected);
-        for action_lock in actions.iter().map(HostAction::lock) {
-            state.facts.busy.insert(action_lock);
-            state.record_attempt(action_lock, cluster);
+        for action in &actions {
+            state.facts.busy.insert(action.lock());
+            state.record_attempt(action.failure_lock(), cluster);
         }
         actions
     })
 }
 
 pub(super) async fn run_action(local: Arc<LocalNode>, action: HostAction) {
-    let action_lock = action.lock();
+    let locks @ (action_lock, _) = (action.lock(), action.failure_lock());
     let asks = matches!(action, HostAction::QueryCopy { .. });
     let quiet = asks
         || matches!(action, HostAction::MeasureWrites { .. } | HostAction::ExtendDeadlines { .. });
@@ -104,7 +104,7 @@ pub(super) async fn run_action(local: Arc<LocalNode>, action: HostAction) {
         rescan_dataset(&local, *grain, changed_by).await;
     }
     let problem = result.iter().flatten().find_map(|update| describe_problem(&local, update));
-    record_result(&local, action_lock, !asks, result);
+    record_result(&local, locks, !asks, result);
     if let Some((subject, message)) = problem {
         // In its own task, because the daemon waits for this one when it ends.
         tokio::spawn(async move { report_problem(&local, &subject, message).await });
@@ -149,7 +149,7 @@ pub(super) async fn take_snapshots(local: Arc<LocalNode>, requests: Vec<execute:
         let action = HostAction::Snapshot { grain, name };
         let result = with_names(&local, result);
         log_result(&local.with_names(&action.to_string()), &result);
-        record_result(&local, action.lock(), true, result);
+        record_result(&local, (action.lock(), action.failure_lock()), true, result);
     }
 }
 
@@ -186,9 +186,14 @@ fn log_result(words: &str, result: &NamedResult) {
 }
 
 /// Applies the result of an action to the facts, and releases its lock.
-fn record_result(local: &LocalNode, lock: ActionLock, delivers: bool, result: NamedResult) {
+fn record_result(
+    local: &LocalNode,
+    (taken, lock): (ActionLock, ActionLock),
+    delivers: bool,
+    result: NamedResult,
+) {
     local.agent.with(|state| {
-        state.facts.busy.remove(&lock);
+        state.facts.busy.remove(&taken);
         match result {
             Ok(updates) => {
                 state.record_success(lock, delivers);

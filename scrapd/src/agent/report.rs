@@ -153,6 +153,7 @@ fn grain_problem(state: &AgentState, id: GrainId, is_dataset_missing: bool) -> O
         ActionLock::Run(id),
         ActionLock::Dataset(id),
         ActionLock::Snapshots(id),
+        ActionLock::Pruning(id),
         ActionLock::Metadata(id),
     ];
     let failure = || locks.iter().find_map(|lock| state.facts.failed.get(lock));

@@ -173,7 +173,7 @@ impl Sim {
                 self.machines[at].failed.remove(&running.action.lock());
                 continue;
             }
-            let lock = running.action.lock();
+            let lock = running.action.failure_lock();
             let data_removed_from = self.judge.removes_data_of(&running.action);
             let action = running.action.clone();
             self.judge_volume_action(at, &action);
@@ -212,7 +212,7 @@ impl Sim {
         }
         let machine = &mut self.machines[at];
         machine.changed = true;
-        let lock = action.lock();
+        let lock = action.failure_lock();
         let attempts = machine.failed.get(&lock).map_or(1, |failure| failure.attempts + 1);
         let pause = (500 << attempts.min(6)).min(RETRY_MS_MAX);
         let retry_at = now + Span::from_ms(pause);

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use scrap_schema::id::NodeId;
+use scrap_schema::node::PoolFacts;
 use scrap_schema::snapshot::{Guid, Snapshot};
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
@@ -66,6 +69,31 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     }
 }
 
+/// Prunes the dataset of a former owner that cannot be converted, because this needs space. Keeps the newest snapshot
+/// that belongs to the grain, and all later ones.
+pub(super) fn prune_former_head(
+    context: GrainContext<'_>,
+    data: &DataFacts,
+    actions: &mut Vec<HostAction>,
+) {
+    let GrainContext { cluster, grain, host, .. } = context;
+    let dataset = ActionLock::Dataset(grain.id);
+    let locks = [ActionLock::Snapshots(grain.id), dataset];
+    let is_changing = host.busy.contains(&dataset)
+        || context.is_free(dataset) && actions.iter().any(|action| action.lock() == dataset);
+    if is_changing || !locks.iter().any(|lock| host.failed.contains_key(lock)) {
+        return;
+    }
+    let shared = data.snapshots.iter().rev().filter(|it| grain.lineage_contains(it));
+    let older: BTreeSet<Guid> = shared.skip(1).map(|it| it.guid).collect();
+    let mut snapshots = prunable(cluster, grain, data, &cluster.policy_of(grain).snapshots);
+    snapshots
+        .retain(|it| older.contains(it) && !host.used_snapshots.contains_key(&(grain.id, *it)));
+    if !snapshots.is_empty() {
+        actions.push(HostAction::Prune { grain: grain.id, snapshots });
+    }
+}
+
 /// Returns whether an owner has not determined yet at which snapshot a copy ends, and still has to wait for this. An
 /// owner that was a copy before has no holds for the other copies. It queries the online copies. The leader commits the
 /// state of the offline ones.
@@ -86,9 +114,7 @@ fn copy_state_pending(context: GrainContext<'_>) -> bool {
         })
 }
 
-/// Returns the snapshots at which the next streams start, even if they are not held yet. If this daemon has never known
-/// the state of a copy, these are all snapshots from before its node went offline or became unreachable from here. The
-/// snapshot that is held or recorded for this copy may be older.
+/// Returns the snapshots at which the next streams start, even if they are not held yet.
 fn bases(context: GrainContext<'_>, data: &DataFacts) -> BTreeSet<Guid> {
     let mut bases = BTreeSet::new();
     for node in context.grain.each_receiver() {
@@ -105,27 +131,40 @@ fn bases(context: GrainContext<'_>, data: &DataFacts) -> BTreeSet<Guid> {
             }
             None => {
                 let missed = copy.and_then(|copy| copy.missed);
-                let until =
-                    silent_since.map(|last_contact| last_contact + MAX_CLOCK_SKEW).or(missed);
-                // A minute can have hundreds of rounds.
-                let skew = |it: &Snapshot| if it.is_round() { MAX_CLOCK_SKEW } else { Span::ZERO };
-                let before =
-                    data.snapshots.iter().filter(|it| Some(it.created + skew(it)) <= until);
-                // A former owner continues at the base of the next epoch, not at an earlier round of its own.
-                let is_its_round = |it: &Snapshot| {
-                    let mut owners = context.grain.epoch_history.iter();
-                    it.is_round() && owners.any(|by| (by.epoch, by.node) == (it.name.epoch, node))
-                };
-                // The copy has received the recorded snapshot, so it ends at no earlier round.
-                let pinned = context.grain.pinned_copy_bases.get(&node).copied().flatten();
-                let pinned = data.snapshots.iter().find(|it| Some(it.guid) == pinned);
-                let is_passed = |it: &Snapshot| {
-                    it.is_round() && pinned.is_some_and(|pinned| it.name.seq < pinned.name.seq)
-                };
-                let possible = before.filter(|it| !is_its_round(it) && !is_passed(it));
-                bases.extend(possible.map(|snapshot| snapshot.guid));
+                bases.extend(possible_ends(context, data, node, silent_since, missed));
             }
         }
     }
     bases
+}
+
+/// Returns the snapshots at which a copy can end whose state this daemon has never known. They are from before its node
+/// went offline (`silent_since`) or became unreachable from here (`missed`).
+fn possible_ends(
+    context: GrainContext<'_>,
+    data: &DataFacts,
+    node: NodeId,
+    silent_since: Option<Timestamp>,
+    missed: Option<Timestamp>,
+) -> Vec<Guid> {
+    let GrainContext { grain, host, .. } = context;
+    let until = silent_since.map(|last_contact| last_contact + MAX_CLOCK_SKEW).or(missed);
+    // The copy has received the recorded snapshot. It ends at an earlier one only if it was created again, and then
+    // not at a round. A full pool keeps no snapshots for this case.
+    let pinned = grain.pinned_copy_bases.get(&node).copied().flatten();
+    let pinned = data.snapshots.iter().find(|it| Some(it.guid) == pinned);
+    let is_passed = |it: &Snapshot| pinned.is_some_and(|pinned| it.name.seq < pinned.name.seq);
+    let is_full = host.pool_of(grain).is_some_and(PoolFacts::is_full);
+    let is_possible = |it: &&Snapshot| {
+        if !it.is_round() {
+            return Some(it.created) <= until && !(is_full && is_passed(it));
+        }
+        // A former owner continues at the base of the next epoch, not at an earlier round of its own.
+        let is_its_own =
+            grain.epoch_history.iter().any(|by| (by.epoch, by.node) == (it.name.epoch, node));
+        let is_unsent = it.name.epoch == grain.epoch && missed.is_some_and(|at| it.created > at);
+        // A minute can have hundreds of rounds, so there is no margin for the clocks.
+        Some(it.created + MAX_CLOCK_SKEW) <= until && !is_its_own && !is_unsent && !is_passed(it)
+    };
+    data.snapshots.iter().filter(is_possible).map(|it| it.guid).collect()
 }

@@ -148,6 +148,10 @@ impl<'a> Owner<'a> {
     /// Returns a copy that should replace the synchronous one, and lacks little.
     fn better_copy(self, stalled: Span) -> Option<NodeId> {
         let GrainContext { grain, host, .. } = self.context;
+        // Without snapshots, no other copy would get the writes either.
+        if host.failed.contains_key(&ActionLock::Snapshots(grain.id)) {
+            return None;
+        }
         let regular = self.data.snapshots.iter().rfind(|snapshot| !snapshot.is_round())?;
         let is_ready = |node: &NodeId| {
             let lock = ActionLock::Copy(grain.id, *node);

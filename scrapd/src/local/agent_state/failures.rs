@@ -32,6 +32,7 @@ impl SpecVersion {
             | ActionLock::Limits(id)
             | ActionLock::Dataset(id)
             | ActionLock::Snapshots(id)
+            | ActionLock::Pruning(id)
             | ActionLock::Metadata(id) => cluster.grains.get(&id)?,
             ActionLock::Copy(..)
             | ActionLock::Report(_)
@@ -83,6 +84,7 @@ impl AgentState {
             // Some of the limits may have changed.
             ActionLock::Limits(grain) => self.change_run(grain, |run| run.limits = None),
             ActionLock::Snapshots(_)
+            | ActionLock::Pruning(_)
             | ActionLock::Metadata(_)
             | ActionLock::Report(_)
             | ActionLock::Lease

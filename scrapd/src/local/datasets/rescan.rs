@@ -77,6 +77,7 @@ pub(crate) fn may_change_dataset(lock: &ActionLock, grain: GrainId) -> bool {
         | ActionLock::Run(of)
         | ActionLock::Copy(of, _) => *of == grain,
         ActionLock::Limits(_)
+        | ActionLock::Pruning(_)
         | ActionLock::Metadata(_)
         | ActionLock::Report(_)
         | ActionLock::Lease

@@ -130,6 +130,13 @@ impl HostAction {
             Self::Report { command } => report_lock(command),
         }
     }
+
+    /// Returns the lock that records the failures of this action. Pruning has its own: it must continue in a pool that
+    /// is too full for snapshots, and snapshots must continue while one of them cannot be pruned.
+    #[must_use]
+    pub fn failure_lock(&self) -> ActionLock {
+        if let Self::Prune { grain, .. } = self { ActionLock::Pruning(*grain) } else { self.lock() }
+    }
 }
 
 /// Returns the lock of a report, which depends on its object.
@@ -276,6 +283,8 @@ pub enum ActionLock {
     Dataset(GrainId),
     /// Snapshots and their maintenance.
     Snapshots(GrainId),
+    /// Only records failures, see [`HostAction::failure_lock`].
+    Pruning(GrainId),
     /// Metadata and limits of a dataset. If they cannot be set, this does not delay snapshots.
     Metadata(GrainId),
     /// Start and stop.

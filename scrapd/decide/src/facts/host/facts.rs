@@ -16,6 +16,9 @@ use super::lease::Lease;
 use crate::facts::pools::volume_pool;
 use crate::state::cluster::{Cluster, Grain};
 
+/// Pruning that is still needed is repeated within this time after its pause.
+const PRUNED_WITHIN: Span = Span::from_secs(60);
+
 /// Facts about this host, which the agent collects. All of them are on stable storage or have been measured recently.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct HostFacts {
@@ -60,7 +63,7 @@ pub struct HostFacts {
 
 impl HostFacts {
     /// Updates since when this node has held its lease, since when data of its grains is missing, and since when it has
-    /// known the starts of all daemons.
+    /// known the starts of all daemons. Forgets the failures of pruning that is no longer needed.
     pub fn note_times(&mut self, me: NodeId, cluster: &Cluster, now: BootTime) {
         let holds = self.lease.deadline(cluster.timing()).is_some_and(|deadline| now < deadline);
         self.leased_since = holds.then(|| self.leased_since.unwrap_or(now));
@@ -71,6 +74,9 @@ impl HostFacts {
         for grain in cluster.grains.values().filter(|grain| is_missing(grain)) {
             self.missing.entry(grain.id).or_insert(now);
         }
+        self.failed.retain(|lock, failure| {
+            !matches!(lock, ActionLock::Pruning(_)) || now.since(failure.retry_at) < PRUNED_WITHIN
+        });
         self.node_starts.retain(|id, _| cluster.nodes.contains_key(id));
         for node in cluster.nodes.values() {
             let start = self.node_starts.entry(node.id).or_insert((node.registered, now));

@@ -1,16 +1,16 @@
 //! Table tests of the rounds of synchronous replication.
 
-use scrap_schema::id::NodeId;
+use scrap_schema::id::{Epoch, NodeId};
 use scrap_schema::snapshot::Purpose;
-use scrap_schema::spec::Policy;
+use scrap_schema::spec::{Policy, SnapshotRetention};
 use scrap_schema::time::{BootTime, Timestamp};
 
-use super::{head, held, host, orders, running};
+use super::{head, held, host, orders, running, standby};
 use crate::fixture::{TestCluster, WEB, snapshot};
 use crate::node::{
     ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, HostAction, RunFacts, plan_node,
 };
-use crate::state::cluster::SyncInterruption;
+use crate::state::cluster::{OwnerEpoch, SyncInterruption};
 
 #[test]
 fn rejected_round_is_sent_again_while_the_grain_has_no_synchronous_copy() {
@@ -110,16 +110,14 @@ fn new_owner_keeps_only_the_rounds_at_which_an_unreachable_copy_can_end() {
         grain.sync.copy = Some(NodeId(3));
         grain.pinned_copy_bases.insert(NodeId(2), pinned.map(|it| snapshot(it).guid));
         let mut host = host(&world, 1_000);
-        let line: Vec<String> = (1..=60).map(|seq| format!("1.{seq}")).collect();
-        let mut data = head(&line.join(" "), 1);
+        let mut data = head(&names(60), 1);
         data.snapshots.iter_mut().for_each(|it| it.name.purpose = Purpose::Round);
         host.data.insert(WEB, data);
         let snapshots = Some(vec![snapshot("1.60").guid]);
         host.copies.insert((WEB, NodeId(3)), CopyFacts { snapshots, ..CopyFacts::default() });
         let missed = Some(Timestamp(2_000_000_000));
         host.copies.insert((WEB, NodeId(2)), CopyFacts { missed, ..CopyFacts::default() });
-        let retry_at = BootTime(u64::MAX);
-        let failure = ActionFailure { attempts: 99, retry_at, why: "no route".into() };
+        let failure = ActionFailure { attempts: 99, ..failure(false) };
         host.failed.insert(ActionLock::Copy(WEB, NodeId(2)), failure);
         let actions = plan_node(NodeId(1), &world.cluster, &host, world.now);
         let pruned = actions.into_iter().find_map(|action| {
@@ -127,5 +125,101 @@ fn new_owner_keeps_only_the_rounds_at_which_an_unreachable_copy_can_end() {
             Some(snapshots.len())
         });
         assert_eq!(pruned, expected, "{pinned:?}");
+    }
+}
+
+/// Returns a failure after which the next attempt is due now, or never.
+fn failure(is_due: bool) -> ActionFailure {
+    let retry_at = BootTime(if is_due { 0 } else { u64::MAX });
+    ActionFailure { attempts: 3, retry_at, why: "no space".into() }
+}
+
+/// Returns the names `1.1` to `1.COUNT`.
+fn names(count: u64) -> String {
+    (1..=count).map(|seq| format!("1.{seq}")).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn pruning_and_rounds_continue_while_the_other_fails() {
+    for (failing, expected) in [
+        (ActionLock::Pruning(WEB), "snapshot web"),
+        (ActionLock::Snapshots(WEB), "prune 19 snapshots"),
+    ] {
+        let mut world = TestCluster::web(&[2]);
+        world.cluster.grains.get_mut(&WEB).unwrap().sync.copy = Some(NodeId(2));
+        let mut host = host(&world, 1_000);
+        let mut data = head(&names(20), 1);
+        data.snapshots.iter_mut().for_each(|it| it.name.purpose = Purpose::Round);
+        host.data.insert(WEB, data);
+        let snapshots = Some(vec![snapshot("1.20").guid]);
+        host.copies.insert((WEB, NodeId(2)), CopyFacts { snapshots, ..CopyFacts::default() });
+        host.gates.insert(WEB, GateFacts { awaited: 1, ..GateFacts::default() });
+        host.failed.insert(failing, failure(false));
+        let orders = orders(&world, 1, &host);
+        assert!(orders.iter().any(|it| it.starts_with(expected)), "{failing:?}: {orders:?}");
+    }
+}
+
+#[test]
+fn owner_that_cannot_take_a_snapshot_keeps_its_synchronous_copy() {
+    for has_failed in [false, true] {
+        let mut world = TestCluster::web(&[2, 3]);
+        let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+        grain.sync.copy = Some(NodeId(2));
+        world.cluster.policies.get_mut(&grain.spec.policy).unwrap().policy = Policy::lossless().1;
+        let stalled_since = Some(world.now.boot);
+        world.wait(3_000);
+        let mut host = host(&world, 1_000);
+        host.runs.insert(WEB, running(1, true));
+        host.data.insert(WEB, head("1.4", 1));
+        for node in [2, 3] {
+            let snapshots = Some(vec![snapshot("1.4").guid]);
+            host.copies
+                .insert((WEB, NodeId(node)), CopyFacts { snapshots, ..CopyFacts::default() });
+            host.data.get_mut(&WEB).unwrap().held.extend(held(node, "1.4"));
+        }
+        host.gates.insert(WEB, GateFacts { awaited: 1, stalled_since, ..GateFacts::default() });
+        host.failed.extend(has_failed.then(|| (ActionLock::Snapshots(WEB), failure(true))));
+        let plan = format!("{:?}", plan_node(NodeId(1), &world.cluster, &host, world.now));
+        assert_eq!(plan.contains("Choose"), !has_failed, "{plan}");
+    }
+}
+
+#[test]
+fn synchronous_copy_keeps_its_rounds_until_the_failover() {
+    for is_fenced in [false, true] {
+        let mut world = TestCluster::web(&[2]);
+        let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+        (grain.sync.copy, grain.armed) = (Some(NodeId(2)), true);
+        if is_fenced {
+            world.fence(1);
+        }
+        let mut host = host(&world, 1_000);
+        let mut data = standby("1.4 1.5", 1);
+        data.snapshots[0].name.purpose = Purpose::Round;
+        host.data.insert(WEB, data);
+        let orders = orders(&world, 2, &host);
+        assert_eq!(orders.iter().any(|it| it.starts_with("prune")), !is_fenced, "{orders:?}");
+    }
+}
+
+#[test]
+fn former_owner_prunes_if_it_cannot_convert_its_data() {
+    for has_failed in [false, true] {
+        let mut world = TestCluster::web(&[2]);
+        let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+        let policy = &mut world.cluster.policies.get_mut(&grain.spec.policy).unwrap().policy;
+        policy.snapshots = SnapshotRetention { keep_last: 1, keep_hourly: 0, keep_daily: 0 };
+        let (epoch, node, base) = (Epoch(2), NodeId(2), Some(snapshot("1.4")));
+        (grain.epoch, grain.owner, grain.standbys) = (epoch, Some(node), [NodeId(1)].into());
+        let first = grain.epoch_history[0].clone();
+        grain.epoch_history.push(OwnerEpoch { epoch, node, base, ..first });
+        let mut host = host(&world, 1_000);
+        host.data.insert(WEB, head(&names(6), 1));
+        host.failed.extend(has_failed.then(|| (ActionLock::Dataset(WEB), failure(false))));
+        let actions = plan_node(NodeId(1), &world.cluster, &host, world.now);
+        let snapshots = ["1.3", "1.2", "1.1"].map(|it| snapshot(it).guid).into();
+        let prunes = actions.contains(&HostAction::Prune { grain: WEB, snapshots });
+        assert_eq!(prunes, has_failed, "{actions:?}");
     }
 }
