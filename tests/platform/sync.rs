@@ -225,16 +225,17 @@ async fn grain_answers_beside_a_foreign_hold_and_after_full_pools() -> anyhow::R
     for node in ["ada", "ben", "cleo"] {
         fill_pool(&lab, node).await?;
     }
-    lab.wait_for_output(&["forecast", "--node", "ada"], "silent").await?;
-    lab.run_command(&["kill", "ada"]).await?;
-    lab.wait_for_grain("web", "has failed over", |it| it.status.last_failover.is_some()).await?;
-    lab.run_command(&["start", "ada"]).await?;
     let hint = "by keeping fewer `snapshots`: scrapctl edit policy test";
     wait_for(SOON, "the hint names the policy", async || {
         assert!(book.try_write().await.is_err(), "a page was acknowledged without a copy");
         Ok(lab.try_ctl(&["status"]).await?.combined().contains(hint).then_some(()))
     })
     .await?;
+    lab.wait_for_output(&["forecast", "--node", "ada"], "silent").await?;
+    lab.run_command(&["kill", "ada"]).await?;
+    lab.wait_for_grain("web", "has failed over", |it| it.status.last_failover.is_some()).await?;
+    lab.run_command(&["start", "ada"]).await?;
+    lab.wait_for_output(&["status"], "cannot start it yet").await?;
     lab.apply(&keeping(1)).await?;
     book.write().await?;
     lab.wait_for_copies("web", 2).await?;

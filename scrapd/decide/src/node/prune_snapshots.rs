@@ -69,9 +69,9 @@ pub(super) fn prune(context: GrainContext<'_>, data: &DataFacts, actions: &mut V
     }
 }
 
-/// Prunes the dataset of a former owner that cannot be converted, because this needs space. Keeps the newest snapshot
-/// that belongs to the grain, and all later ones.
-pub(super) fn prune_former_head(
+/// Prunes a dataset whose promotion or demotion fails, because these need space. Keeps the newest snapshot that belongs
+/// to the grain, and all later ones.
+pub(super) fn prune_for_new_role(
     context: GrainContext<'_>,
     data: &DataFacts,
     actions: &mut Vec<HostAction>,

@@ -8,7 +8,7 @@ use scrap_schema::unit::Span;
 
 use super::context::GrainContext;
 use super::holds::{MAX_UNANSWERED_QUERIES, hold, hold_base, is_handed_over, release};
-use super::prune_snapshots::{prune, prune_former_head};
+use super::prune_snapshots::{prune, prune_for_new_role};
 use super::{group_snapshots, rounds};
 use crate::facts::host::{ActionLock, DataFacts, DatasetRole, HostAction, HostFacts};
 use crate::replication::{SendPlan, route};
@@ -69,13 +69,10 @@ pub(super) fn decide(context: GrainContext<'_>, actions: &mut Vec<HostAction>) {
         if !has_rounds {
             maintain_holds(context, data, actions);
         }
-    } else if !context.owns() {
-        match data.role {
-            DatasetRole::Owner => prune_former_head(context, data, actions),
-            DatasetRole::Standby | DatasetRole::Orphan | DatasetRole::Template => {
-                maintain_copy(context, data, actions)
-            }
-        }
+    } else if data.role != DatasetRole::Owner && !context.owns() {
+        maintain_copy(context, data, actions);
+    } else {
+        prune_for_new_role(context, data, actions);
     }
 }
 
