@@ -105,7 +105,7 @@ fn needed_snapshots(
         let is_pinned = || {
             let number = (snapshot.name.epoch, snapshot.name.seq);
             grain.pinned_copy_bases.values().flatten().any(is_this)
-                || fork.is_some_and(|fork| number <= fork)
+                || !snapshot.is_round() && fork.is_some_and(|fork| number <= fork)
         };
         newest == Some(snapshot.guid)
             || data.held.values().any(is_this)
@@ -137,8 +137,8 @@ fn takes_too_much(grain: &Grain, data: &DataFacts) -> bool {
 
 /// Returns the epoch and the number of the newest snapshot that an offline copy may still have in common with this
 /// dataset, if the last known snapshot of the copy is not here. Such a copy will preserve its newer data as an orphan
-/// and go back to a snapshot before the fork. It is not known which one, so all of them stay. Their number does not
-/// grow.
+/// and go back to a snapshot before the fork. It is not known which one, so all of them stay, except for rounds. Their
+/// number does not grow.
 fn fork_of_offline_copy(grain: &Grain, data: &DataFacts) -> Option<(Epoch, u64)> {
     let on_line = |guid: &Guid| data.snapshots.iter().any(|snapshot| snapshot.guid == *guid);
     if grain.pinned_copy_bases.values().flatten().all(on_line) {
