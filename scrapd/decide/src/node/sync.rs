@@ -21,8 +21,9 @@ pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
     let GrainContext { cluster, grain, .. } = context;
     let step = match cluster.policy_of(grain).replicate.is_sync() {
         false => (!grain.sync.is_empty()).then_some(SyncStep::End)?,
+        true if !context.holds_head() => return None,
         // An operation that stops the grain also stops its rounds.
-        true if !context.holds_head() || grain.stage.reserves_snapshots() => return None,
+        true if grain.stage.reserves_snapshots() => Owner::of(context)?.drop_lost_copy()?,
         true => Owner::of(context)?.step()?,
     };
     Some(Command::AdvanceSync {
@@ -91,6 +92,16 @@ impl<'a> Owner<'a> {
         };
         let node = sync.copy.filter(|copy| sync.interruption.is_some() && is_back(copy))?;
         Some(SyncStep::Confirm { node })
+    }
+
+    /// Takes its role from a copy that has lost its data. Until then it gets no stream, not even the last one of a move.
+    fn drop_lost_copy(self) -> Option<SyncStep> {
+        let sync = &self.context.grain.sync;
+        let lost = sync.required().find(|node| self.has_lost_data(*node))?;
+        Some(match sync.copy == Some(lost) {
+            true => SyncStep::Interrupt { why: self.reasons(), keeps_copy: false },
+            false => SyncStep::Choose { node: None },
+        })
     }
 
     fn ticket(self, node: NodeId) -> u64 {

@@ -1,6 +1,6 @@
 //! Table tests of the rounds of synchronous replication.
 
-use scrap_schema::id::{Epoch, NodeId};
+use scrap_schema::id::{Epoch, NodeId, OperationId};
 use scrap_schema::snapshot::Purpose;
 use scrap_schema::spec::{Policy, SnapshotRetention};
 use scrap_schema::time::{BootTime, Timestamp};
@@ -10,7 +10,7 @@ use crate::fixture::{TestCluster, WEB, snapshot};
 use crate::node::{
     ActionFailure, ActionLock, CopyFacts, DataFacts, GateFacts, HostAction, RunFacts, plan_node,
 };
-use crate::state::cluster::{OwnerEpoch, SyncInterruption};
+use crate::state::cluster::{OwnerEpoch, Stage, SyncInterruption};
 
 #[test]
 fn rejected_round_is_sent_again_while_the_grain_has_no_synchronous_copy() {
@@ -221,5 +221,24 @@ fn former_owner_prunes_if_it_cannot_convert_its_data() {
         let snapshots = ["1.3", "1.2", "1.1"].map(|it| snapshot(it).guid).into();
         let prunes = actions.contains(&HostAction::Prune { grain: WEB, snapshots });
         assert_eq!(prunes, has_failed, "{actions:?}");
+    }
+}
+
+#[test]
+fn synchronous_copy_without_data_loses_its_role_during_a_move() {
+    for has_data in [true, false] {
+        let mut world = TestCluster::web(&[2]);
+        let grain = world.cluster.grains.get_mut(&WEB).unwrap();
+        let (to, last, stopping) = (NodeId(2), snapshot("1.4#"), Timestamp(0));
+        grain.stage = Stage::Released { to, operation: OperationId(1), last, stopping };
+        (grain.sync.copy, grain.started) = (Some(to), None);
+        world.cluster.policies.get_mut(&grain.spec.policy).unwrap().policy = Policy::lossless().1;
+        let mut host = host(&world, 1_000);
+        host.data.insert(WEB, head("1.4#", 1));
+        host.gates.insert(WEB, GateFacts::default());
+        let snapshots = Some(Vec::from_iter(has_data.then(|| snapshot("1.4#").guid)));
+        host.copies.insert((WEB, to), CopyFacts { snapshots, ..CopyFacts::default() });
+        let plan = format!("{:?}", plan_node(NodeId(1), &world.cluster, &host, world.now));
+        assert_eq!(plan.contains("keeps_copy: false"), !has_data, "{plan}");
     }
 }
