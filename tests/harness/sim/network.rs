@@ -55,7 +55,7 @@ impl NetworkConditions {
 #[derive(Debug, Clone)]
 pub struct InTransit {
     sent: u64,
-    due: u64,
+    pub(super) due: u64,
     from: usize,
     to: usize,
     message: SimMessage,

@@ -6,6 +6,7 @@ use scrap_decide::state::cluster::{EpochRejection, Grain};
 use scrap_schema::api::SyncStatus;
 use scrap_schema::command::Command;
 use scrap_schema::id::GrainId;
+use scrap_schema::snapshot::Snapshot;
 use scrap_schema::spec::FailoverMode;
 
 use crate::sim::Sim;
@@ -13,6 +14,8 @@ use crate::sim::network::NetworkConditions;
 
 /// After this time without faults, everything must run again.
 const HEALED_WITHIN_MS: u64 = 150_000;
+/// The same after the arrival of the last delayed message, which can be an outdated report of a fault.
+const SETTLED_WITHIN_MS: u64 = 20_000;
 /// Most snapshots of rounds that a dataset keeps while its copies work.
 const ROUNDS_MAX: usize = 48;
 /// Longest time without faults until a machine leads.
@@ -39,7 +42,8 @@ pub(super) fn end_all_faults(sim: &mut Sim) -> Result<()> {
     }
     sim.rate = sim.rate.max(HEALED_RATE);
     arm_all(sim);
-    let end = sim.now + HEALED_WITHIN_MS;
+    let last_message = sim.in_transit.iter().map(|it| it.due).max().unwrap_or(0);
+    let end = (sim.now + HEALED_WITHIN_MS).max(last_message + SETTLED_WITHIN_MS);
     let healed = sim.now;
     let mut leads_at = healed + LEADS_WITHIN_MS;
     while sim.now < end && sim.judge.violations.is_empty() {
@@ -172,7 +176,13 @@ fn check_sync(sim: &Sim, grain: &Grain) -> Result<()> {
         sim.machines.iter().filter(|it| grain.owner == Some(it.id) || grain.sync.requires(it.id))
     {
         let snapshots = machine.datasets.get(&grain.id).into_iter().flat_map(|it| &it.snapshots);
-        let rounds = snapshots.filter(|it| it.metadata.is_round()).count();
+        // After a restart, an owner keeps its earlier rounds until it has reached all copies.
+        let copies = machine.copies.iter().filter(|((of, _), _)| *of == grain.id);
+        let unknown = copies.map(|(_, it)| &it.facts).filter(|it| it.last_known().is_none());
+        let missed = unknown.filter_map(|it| it.missed).max();
+        let is_kept = |it: &Snapshot| it.name.epoch == grain.epoch && Some(it.created) <= missed;
+        let rounds =
+            snapshots.filter(|it| it.metadata.is_round() && !is_kept(&it.metadata)).count();
         ensure!(
             rounds <= ROUNDS_MAX,
             "node {} keeps {rounds} rounds of grain {}",
