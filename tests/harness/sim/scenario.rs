@@ -36,13 +36,20 @@ pub fn run(folder: &Path) -> Result<String> {
     Ok(sim.log())
 }
 
+/// Returns whether a machine reaches the leader, so that it applies all entries.
+fn follows(sim: &Sim, at: usize) -> bool {
+    sim.machines[at].id.0 != 0 && sim.leader().is_some_and(|leader| sim.can_communicate(leader, at))
+}
+
 /// Returns whether nodes work, except for measurements and leases, or something would still change.
 fn is_active(sim: &Sim) -> bool {
+    let lags = |at| follows(sim, at) && sim.machines[at].cluster.index < sim.committed.index;
     let mut flights = sim.machines.iter().flat_map(|machine| &machine.running_actions);
     flights.any(|running| {
         let action = &running.action;
         !matches!(action, HostAction::MeasureWrites { .. } | HostAction::ExtendDeadlines { .. })
     }) || !sim.planned_work().is_empty()
+        || (0..sim.machines.len()).any(lags)
 }
 
 /// Waits until all activity has ended, then runs the final checks.
@@ -71,9 +78,7 @@ pub fn finish(sim: &mut Sim) -> Result<()> {
     );
     sim.check_spread()?;
     for at in 0..sim.machines.len() {
-        let leader = sim.leader();
-        let follows = leader.is_some_and(|leader| sim.can_communicate(leader, at));
-        if follows && sim.machines[at].id.0 != 0 {
+        if follows(sim, at) {
             ensure!(
                 sim.machines[at].cluster == sim.committed,
                 "node {} has another state than the leader",
