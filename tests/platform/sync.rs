@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use scrap_schema::api::{CopyView, GrainState, GrainView, SyncStatus};
+use scrap_schema::api::{GrainState, GrainView, SyncStatus};
 use scrap_tests::chaos::sync::{self, SyncOptions};
 use scrap_tests::cluster::wait_for;
 use scrap_tests::platform::post::sync_copy;
@@ -14,6 +14,9 @@ use scrap_tests::platform::{Lab, LabSpec, SOON};
 use tokio::time::Instant;
 
 use crate::{launch, start_prepared_lab};
+
+/// With the timing `fast` and an interval of a second, a copy keeps the snapshots of 11.2 s before its newest one.
+const KEPT_BY_COPIES: Duration = Duration::from_secs(12);
 
 /// Returns the policy `test`. Its interval is so long that only rounds bring writes to a copy.
 fn policy(keys: &str) -> String {
@@ -60,6 +63,18 @@ impl<'a> Book<'a> {
 
     async fn write(&mut self) -> anyhow::Result<()> {
         wait_for(SOON, "a page is acknowledged", async || self.try_write().await.map(Some)).await
+    }
+
+    /// Writes pages until all copies have a state from after this time.
+    async fn write_until_copied(&mut self, time: Instant) -> anyhow::Result<()> {
+        wait_for(SOON, "the copies have a later state", async || {
+            self.write().await?;
+            let asked = Instant::now();
+            let copies = self.lab.api.grain("web").await?.status.copies;
+            let is_later = |lag| asked.saturating_duration_since(time) > Duration::from_millis(lag);
+            Ok(copies.iter().all(|it| it.lag_ms.is_some_and(is_later)).then_some(()))
+        })
+        .await
     }
 
     async fn wait_for(&self, state: SyncStatus) -> anyhow::Result<GrainView> {
@@ -215,13 +230,9 @@ async fn grain_answers_beside_a_foreign_hold_and_after_full_pools() -> anyhow::R
     for _ in 0..8 {
         let rewrite = "dd if=/dev/urandom of=/large bs=1M count=8 conv=notrunc,fsync";
         lab.ctl(&["exec", "web", "--", "sh", "-c", rewrite]).await?;
-        let written = Instant::now();
-        let is_later = |copy: &CopyView| {
-            copy.lag_ms.is_some_and(|lag| u128::from(lag) < written.elapsed().as_millis())
-        };
-        let has_it = |it: &GrainView| it.status.copies.iter().all(is_later);
-        lab.wait_for_grain("web", "has copied the file", has_it).await?;
+        book.write_until_copied(Instant::now()).await?;
     }
+    book.write_until_copied(Instant::now() + KEPT_BY_COPIES).await?;
     for node in ["ada", "ben", "cleo"] {
         fill_pool(&lab, node).await?;
     }
