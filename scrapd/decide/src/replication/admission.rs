@@ -96,11 +96,15 @@ pub fn still_wanted<'a>(
     Ok(grain)
 }
 
-/// Returns whether node `me` is the synchronous copy of a grain in the epoch of a stream. It then does not wait until it
-/// has applied the same log entries as the sender, because answers would wait for every entry of the cluster.
+/// Returns whether node `me` can be the synchronous copy of a grain in the epoch of a stream. It then does not wait until
+/// it has applied the same log entries as the sender, because answers would wait for every entry of the cluster. This
+/// includes the other copies: one that applies the log late may have got the role already.
 #[must_use]
 pub fn expects_rounds(me: NodeId, grain: Option<&Grain>, epoch: Epoch) -> bool {
-    grain.is_some_and(|grain| grain.epoch == epoch && grain.sync.requires(me))
+    grain.is_some_and(|grain| {
+        let is_candidate = grain.sync.copy.is_some() && grain.standbys.contains(&me);
+        grain.epoch == epoch && (is_candidate || grain.sync.requires(me))
+    })
 }
 
 /// Formats the owner of a grain as the end of a sentence.
