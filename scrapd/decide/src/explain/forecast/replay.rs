@@ -21,8 +21,8 @@ use crate::leader::plan_cluster;
 use crate::state::cluster::{Cluster, Liveness};
 use crate::state::rules::sync_copy_after_stop;
 
-/// Expected time until the voters have replaced a lost leader.
-const ELECTION: Span = Span::from_secs(3);
+/// Expected time until the voters have replaced a lost leader (`docs/decisions/0010`).
+const ELECTION: Span = Span::from_secs(2);
 /// Expected time from an assignment until the new owner has promoted its copy and begins the start.
 const PROMOTION: Span = Span::from_secs(1);
 /// Time between two rounds if a decision can follow at once.

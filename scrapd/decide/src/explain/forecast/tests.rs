@@ -124,7 +124,7 @@ fn loss_of_the_leader_adds_an_election() {
     let mut world = world("abc", &[("web", 1, &[2])]);
     world.observed.me = Some(NodeId(1));
     expect![[r#"
-        web starts: on n2 after 28 s, loss 24000 to 38500 ms
+        web starts: on n2 after 27 s, loss 23000 to 38500 ms
     "#]]
     .assert_eq(&describe(&world, n1()));
 }
