@@ -94,7 +94,7 @@ impl<'a> Owner<'a> {
         Some(SyncStep::Confirm { node })
     }
 
-    /// Takes its role from a copy that has lost its data. Until then it gets no stream, not even the last one of a move.
+    /// Removes the role of a copy that has lost its data. Until then it gets no stream, even during a move.
     fn drop_lost_copy(self) -> Option<SyncStep> {
         let sync = &self.context.grain.sync;
         let lost = sync.required().find(|node| self.has_lost_data(*node))?;

@@ -96,9 +96,9 @@ pub fn still_wanted<'a>(
     Ok(grain)
 }
 
-/// Returns whether node `me` can be the synchronous copy of a grain in the epoch of a stream. It then does not wait until
-/// it has applied the same log entries as the sender, because answers would wait for every entry of the cluster. This
-/// includes the other copies: one that applies the log late may have got the role already.
+/// Returns whether node `me` can be the synchronous copy of a grain in the epoch of a stream. It then does not wait
+/// until it has applied the same log entries as the sender, because answers would wait for every entry of the cluster.
+/// This includes the other copies: one that applies the log late may have the role already.
 #[must_use]
 pub fn expects_rounds(me: NodeId, grain: Option<&Grain>, epoch: Epoch) -> bool {
     grain.is_some_and(|grain| {
