@@ -94,7 +94,8 @@ impl<'a> Owner<'a> {
         Some(SyncStep::Confirm { node })
     }
 
-    /// Removes the role of a copy that has lost its data. Until then it gets no stream, even during a move.
+    /// Returns the step that removes the synchronous role from a copy that has lost its data. While the copy has this
+    /// role, it gets no stream, not even the final one of a move.
     fn drop_lost_copy(self) -> Option<SyncStep> {
         let sync = &self.context.grain.sync;
         let lost = sync.required().find(|node| self.has_lost_data(*node))?;

@@ -98,7 +98,7 @@ pub fn still_wanted<'a>(
 
 /// Returns whether node `me` can be the synchronous copy of a grain in the epoch of a stream. It then does not wait
 /// until it has applied the same log entries as the sender, because answers would wait for every entry of the cluster.
-/// This includes the other copies: one that applies the log late may have the role already.
+/// Every copy of a synchronous grain counts, because a node that applies the log late may not know its role yet.
 #[must_use]
 pub fn expects_rounds(me: NodeId, grain: Option<&Grain>, epoch: Epoch) -> bool {
     grain.is_some_and(|grain| {
