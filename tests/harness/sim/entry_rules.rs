@@ -43,9 +43,11 @@ impl Sim {
                 self.judge_sync_copy(*grain, *node);
             }
             Command::ConfirmNodeOff { node, .. } => self.judge_off(*node),
-            Command::AbortMigration { operation, .. } => {
+            // A drain moves unrelated grains in one operation. Their releases stay valid.
+            Command::AbortMigration { grain, .. } => {
+                let lead = before.and_then(|it| it.grains.get(grain)?.moves_with);
                 let all = before.into_iter().flat_map(|it| it.grains.values());
-                all.filter(|it| it.operation == Some(*operation))
+                all.filter(|it| it.id == *grain || lead.is_some() && it.moves_with == lead)
                     .for_each(|it| self.judge.log_summary.take_back(it));
             }
             Command::GrainLeaseEnabled { grain, .. } => {
