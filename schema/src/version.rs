@@ -17,6 +17,8 @@ impl DaemonVersion {
     pub const V0_1_6: Self = Self(0, 1, 6);
     /// The eighth release.
     pub const V0_1_7: Self = Self(0, 1, 7);
+    /// The ninth release.
+    pub const V0_1_8: Self = Self(0, 1, 8);
 
     /// Parses `1.2.3` and ignores anything after it.
     #[must_use]
