@@ -72,7 +72,8 @@ pub(super) enum ManifestEntryKind {
     HardLink { to: RelPath },
     /// A named pipe.
     Fifo,
-    /// The place of a Unix socket. The socket itself ends with the program that created it.
+    /// The place of a Unix socket. The socket itself ends with the program that created it. Without permissions, it
+    /// stands for a whiteout, which marks a deleted file in the writable layer of a service.
     Socket,
 }
 
@@ -88,6 +89,12 @@ pub(super) struct ManifestEntry {
     /// Extended attributes. Those of a hard link are in the entry of the file.
     pub(super) extended: ExtendedAttributes,
     pub(super) kind: ManifestEntryKind,
+}
+
+impl ManifestEntry {
+    pub(super) fn is_whiteout(&self) -> bool {
+        self.kind == ManifestEntryKind::Socket && self.mode == 0
+    }
 }
 
 /// One line of a manifest or a stream.

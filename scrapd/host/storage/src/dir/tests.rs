@@ -257,6 +257,29 @@ async fn snapshots_for_the_first_version_contain_no_special_files() {
 }
 
 #[tokio::test]
+#[cfg(target_os = "linux")]
+async fn new_head_has_the_whiteouts_of_the_snapshot() {
+    use rustix::fs::{CWD, FileType, Mode, mknodat};
+    let (_root, pool) = pool().await;
+    pool.set_extended(true);
+    pool.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();
+    let [first, second] = ["first", "second"].map(|name| pool.path(WEB).join(name));
+    mknodat(CWD, &first, FileType::CharacterDevice, Mode::empty(), 0).unwrap();
+    fs::hard_link(&first, &second).unwrap();
+    pool.snapshot(WEB, &name(1, Purpose::Replication), Timestamp(1)).await.unwrap();
+    pool.set_role(WEB, DatasetRole::Standby, Epoch(2)).await.unwrap();
+    pool.set_role(WEB, DatasetRole::Owner, Epoch(3)).await.unwrap();
+    for path in [first, second] {
+        let stat = rustix::fs::stat(path).unwrap();
+        assert_eq!(
+            (FileType::from_raw_mode(stat.st_mode), stat.st_rdev),
+            (FileType::CharacterDevice, 0)
+        );
+    }
+    assert_eq!(pool.written(ID).await.unwrap().bytes.0, 0);
+}
+
+#[tokio::test]
 async fn new_head_has_an_index_of_unchanged_files() {
     let (_root, pool) = pool().await;
     pool.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();

@@ -185,6 +185,11 @@ impl DirTree {
             },
             FileType::Fifo if kept.is_extended() => TreeEntryKind::Fifo,
             FileType::Socket if kept.is_extended() => TreeEntryKind::Socket,
+            FileType::CharacterDevice
+                if kept.is_extended() && stat.st_rdev == 0 && stat.st_mode & 0o7777 == 0 =>
+            {
+                TreeEntryKind::Socket
+            }
             FileType::Fifo
             | FileType::Socket
             | FileType::CharacterDevice
@@ -289,6 +294,9 @@ impl DirTree {
                 self.with_parent(rel, |dir, name| mkdirat(dir, name, Mode::RWXU)).map_err(failed)
             }
             ManifestEntryKind::Fifo => self.create_special(rel, FileType::Fifo).map_err(failed),
+            ManifestEntryKind::Socket if entry.is_whiteout() => {
+                self.create_special(rel, FileType::CharacterDevice).map_err(failed)
+            }
             ManifestEntryKind::Socket => self.create_special(rel, FileType::Socket).map_err(failed),
             ManifestEntryKind::Symlink { target } => {
                 let target = path::unescape(target).unwrap_or_default();

@@ -137,5 +137,7 @@ fn make_read_only(entry: &mut ManifestEntry) {
 
 /// Lets the user that makes the copy read the entry.
 fn make_readable(entry: &mut ManifestEntry) {
-    entry.mode |= if entry.kind == ManifestEntryKind::Dir { 0o500 } else { 0o400 };
+    if !entry.is_whiteout() {
+        entry.mode |= if entry.kind == ManifestEntryKind::Dir { 0o500 } else { 0o400 };
+    }
 }
