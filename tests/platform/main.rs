@@ -26,6 +26,7 @@ mod ingress;
 mod isolation;
 mod kernels;
 mod lab;
+mod layers;
 mod limits;
 mod move_in;
 mod names;

@@ -186,7 +186,7 @@ const RULES: &[DependencyRule] = &[
     },
     DependencyRule {
         package: "scrap-host-app",
-        workspace: &["scrap-schema", "scrap-host-os"],
+        workspace: &["scrap-schema", "scrap-archive", "scrap-host-os"],
         external: &["base64", "blake3", "nix", "rustix", "serde", "serde_json"],
         forbidden: &[],
     },

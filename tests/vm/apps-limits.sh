@@ -12,10 +12,10 @@ within fixed 'true <>/dev/net/tun; test -c /proc/1/fd/1; echo hello >/proc/1/fd/
 service=reader within fixed 'test ! -e /dev/net/tun; test -p /proc/1/fd/1'
 eventually prints '^writer | hello$' scrapctl logs fixed
 SH
-step 2 'limits: a writable layer cannot exceed the size of its grain' <<'SH'
-fails_with 'No space left' within fixed 'dd if=/dev/zero of=/large bs=1M count=200 conv=fsync'
-eventually prints 'outside of their volumes' scrapctl info fixed
-within fixed 'rm /large'
+step 2 'limits: temporary files cannot exceed the size of their grain' <<'SH'
+fails_with 'No space left' within fixed 'dd if=/dev/zero of=/tmp/large bs=1M count=200 conv=fsync'
+eventually prints 'temporary files' scrapctl info fixed
+within fixed 'rm /tmp/large'
 SH
 step 2 'limits: with automatic sizes, a grain may use what its node can spare' <<'SH'
 idle first 'memory: 128MiB'

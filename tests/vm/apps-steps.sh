@@ -86,3 +86,17 @@ serves_page() { prints "^$1$" wget -qO- -t 1 -T 20 http://10.77.0.109/; }
 runs_on() { prints "^$name,$1$" scrapctl ls -o csv --columns name,node; }
 move_to() { runs_on "$1" || scrapctl --timeout 25m migrate "$name" --to "$1"; }
 is_protected() { prints 'Protected *yes .* would be lost$' scrapctl info "$name"; }
+
+# diary VERSION: applies an application without a volume.
+diary() {
+  scrapctl --timeout 25m apply -f - <<YAML
+name: diary
+x-scrap: {policy: slow, place: {prefer: node1}, health: {service: {name: all-services}, grace: 20m}}
+services:
+  web: {image: 'book:1', entrypoint: [sleep, infinity], stop_signal: SIGKILL, environment: {VERSION: $1}}
+YAML
+}
+
+in_diary() { scrapctl exec diary -- sh -c "$1"; }
+# shellcheck disable=SC2016 # for the inner shell
+has_diary() { prints '^entry 33:34$' in_diary 'test ! -e /etc/nsswitch.conf && echo "$(cat /diary/page) $(stat -c %u:%g /diary/page)"'; }

@@ -1,5 +1,5 @@
 //! Packs files into tar archives and unpacks them, for nodes and clients. Preserves owners, modes, times, access
-//! control lists, extended attributes, links, pipes and holes. Skips devices and sockets.
+//! control lists, extended attributes, links, pipes and holes. Skips sockets and devices, but packs the whiteouts of a snapshot.
 //!
 //! An archive is unpacked into a template, over the files of a grain, only where a grain lacks them, or on the machine
 //! of a user (`docs/decisions/0046-one-package-copies-files.md`). All functions block.
@@ -13,6 +13,7 @@
 mod acl;
 mod attributes;
 mod holes;
+pub mod layer;
 #[allow(clippy::unnecessary_cast, reason = "the fields of `stat` differ between platforms")]
 pub mod mirror;
 mod missing;

@@ -96,7 +96,7 @@ fn visit_tree(
     })
 }
 
-fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     result.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(it) })
 }
 

@@ -13,6 +13,7 @@ use rustix::fs::{Dir, Mode, OFlags, openat, readlinkat};
 use tar::{Builder, EntryType, Header};
 
 use crate::attributes::{Attributes, IdMap};
+use crate::layer::is_whiteout;
 use crate::pax::{self, Records};
 use crate::{escaped_name, sparse};
 
@@ -101,11 +102,7 @@ impl<'a, W: Write> Packer<'a, W> {
     }
 
     pub(crate) fn add_removal(&mut self, path: &Path) -> io::Result<()> {
-        let mut header = Header::new_gnu();
-        header.set_mode(0);
-        header.set_size(0);
-        pax::append(&mut self.archive, &Records::from([(REMOVAL.into(), "1".into())]))?;
-        self.archive.append_data(&mut header, path, io::empty())
+        append_removal(&mut self.archive, path)
     }
 
     /// Returns the first name of the file with this device and inode, which is `path` unless it has an earlier one.
@@ -134,6 +131,10 @@ impl<'a, W: Write> Packer<'a, W> {
             kind if kind.is_dir() => EntryType::Directory,
             kind if kind.is_symlink() => EntryType::Symlink,
             kind if kind.is_fifo() => EntryType::Fifo,
+            _ if self.packing == Packing::Snapshot && is_whiteout(about) => {
+                let mut header = empty_header(EntryType::Char);
+                return self.archive.append_data(&mut header, path, io::empty());
+            }
             _ => return Ok(()),
         };
         let (mut header, mut records) = (Header::new_gnu(), Records::new());
@@ -172,6 +173,22 @@ impl<'a, W: Write> Packer<'a, W> {
             _ => self.archive.append_data(&mut header, path, file.chain(io::repeat(0)).take(size)),
         }
     }
+}
+
+pub(crate) fn append_removal(archive: &mut Builder<impl Write>, path: &Path) -> io::Result<()> {
+    pax::append(archive, &Records::from([(REMOVAL.into(), "1".into())]))?;
+    archive.append_data(&mut empty_header(EntryType::Regular), path, io::empty())
+}
+
+/// Returns the header of an entry without content and attributes.
+pub(crate) fn empty_header(kind: EntryType) -> Header {
+    let mut header = Header::new_gnu();
+    header.set_entry_type(kind);
+    header.set_mode(0);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(0);
+    header
 }
 
 /// Closes the output first. After an error, `Builder` would add zeros, which could pose as the rest of a file.

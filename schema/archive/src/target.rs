@@ -15,6 +15,7 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use crate::attributes::{Attributes, permissions};
+use crate::mirror::{remove_tree, unless_missing};
 use crate::read::{Item, Kind};
 use crate::{
     ArchiveError, Destination, bad_entry, cannot_write, escaped_name, holes, look, open_folder,
@@ -69,12 +70,12 @@ impl Target {
         is_written
     }
 
-    /// Removes an entry with all below it.
+    /// Removes an entry with all below it, if it exists.
     pub(crate) fn remove(&mut self, path: &Path) -> Result<()> {
         let parts = path.parent().zip(path.file_name());
         let (folder, name) = parts.ok_or_else(|| bad_entry(path, "removes the whole tree"))?;
         self.last = None;
-        crate::mirror::remove_tree(&self.folder(folder)?, name).map_err(cannot_write(path))
+        unless_missing(remove_tree(&self.folder(folder)?, name)).map_err(cannot_write(path))
     }
 
     /// Sets the attributes of the folders, the last one first, up to one that contains `next`.

@@ -76,8 +76,6 @@ impl Reader<'_> {
         self.fill_folders(root);
         self.require_variables();
         self.validate(root, &services);
-        let lost = "what a service writes outside of its volumes is also lost when the grain moves";
-        self.note(&Node::at(&root.source, 0), lost, "");
         let with_several = [
             "a change also restarts the services that depend on it, and those with volumes except databases",
             "DNS also resolves stopped services, and a reverse lookup returns the name of the service",

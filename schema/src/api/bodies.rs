@@ -197,12 +197,12 @@ impl DryRun {
 pub struct ServicesView {
     /// Services by name. Empty if the init has no list of services.
     pub services: Vec<ServiceView>,
-    /// What the services of an application have written outside of their volumes. A move loses it.
+    /// The caches and temporary files of an application, which stay on its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writable_layers: Option<LayerUsage>,
 }
 
-/// The size of the writable layers of an application.
+/// The size of the caches and temporary files of an application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LayerUsage {

@@ -17,17 +17,14 @@ const RESTARTS: &[Column] = &[
     Column::new("REASON", "restart_reason"),
 ];
 
-/// Services that write more than this outside of their volumes may have data there.
-const LAYERS_WARNING: u64 = 64 << 20;
-
-/// Returns a warning if the writable layers of an application are large or nearly full, and nothing otherwise.
+/// Returns a warning if the space for the temporary files of an application is nearly full, and nothing otherwise.
 pub(crate) fn layers_warning(LayerUsage { used, limit }: LayerUsage) -> String {
-    if used.0 < LAYERS_WARNING.min(limit.0 / 2) {
+    if used.0 < limit.0 / 5 * 4 {
         return String::new();
     }
     format!(
-        "\nwarning: the services have written {} of at most {} outside of their volumes. It has no copy and no backup, \
-         and a move loses it\n  hint: mount a volume at each directory with data\n",
+        "\nwarning: the caches and temporary files of the services use {} of at most {}\n  \
+         hint: remove files in /tmp and /var/cache of the services, or raise `resources.disk` and restart the grain\n",
         used.rounded(),
         limit.rounded()
     )

@@ -1,8 +1,8 @@
 //! The files of applications on this node: the unpacked images of the grains that it owns or keeps a copy of, and the
-//! writable layers of those that it owns. They are outside of the datasets.
+//! temporary files of those that it owns. They are outside of the datasets.
 //!
-//! **Invariant:** a service gets a new writable layer in each epoch and after each restore, so it never finds what it
-//! wrote beside other data.
+//! **Invariant:** a service loses its temporary files in each epoch and after each restore, so it never finds them
+//! beside other data.
 //!
 //! **Never:** remove a root or a layer while a process of its grain may be alive.
 
@@ -42,7 +42,7 @@ pub(crate) use stage::{stage, stage_again, stage_next};
 
 /// Pause before a preparation is repeated that has failed or had to wait.
 const RETRY: Duration = Duration::from_secs(15);
-/// The directory in the folder of a grain that stores its writable layers.
+/// The directory in the folder of a grain that stores the layers for its temporary files.
 const LAYERS: &str = "layers";
 /// Begins the names of the roots that version 0.1.6 has unpacked for each service.
 const OLD_ROOTS: &str = "root.";

@@ -45,7 +45,7 @@ impl AppFiles {
         config.host.images.clone().unwrap_or_else(|| config.data_dir.join(FOLDER))
     }
 
-    /// Deletes all images and writable layers of a node that runs no grain.
+    /// Deletes all images and temporary files of a node that runs no grain.
     pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
         let mut parts = [GRAINS, ROOTS, STORE].into_iter();
         parts.try_for_each(|part| ignore_not_found(fs::remove_dir_all(folder.join(part))))
@@ -78,7 +78,7 @@ impl AppFiles {
         self.folder.join(ROOTS)
     }
 
-    /// Returns the folder with the plan, the writable layers and the claims of a grain.
+    /// Returns the folder with the plan, the temporary files and the claims of a grain.
     pub(crate) fn folder(&self, grain: GrainId) -> PathBuf {
         self.grains().join(grain.to_string())
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use scrap_schema::manifest;
-use scrap_schema::spec::app::{MountKind, named_secrets};
+use scrap_schema::spec::app::named_secrets;
 use scrap_schema::strict::{decode_text, list};
 
 use super::convert::OVERRIDE_FILE;
@@ -114,7 +114,7 @@ fn confined(
 }
 
 fn notes(project: &Project, secrets: &[String], from_shell: BTreeSet<String>) -> Vec<String> {
-    let [mut fixed, mut open, mut unpinned, mut volatile] = [(); 4].map(|()| BTreeSet::new());
+    let [mut fixed, mut open, mut unpinned] = [(); 3].map(|()| BTreeSet::new());
     let is_fixed = |(key, value): &(&String, &String)| {
         let lookup = |name: &str| project.private.variables.get(name).cloned();
         let value = interpolate(value, &lookup, &mut { BUDGET_BYTES }).map(|it| it.0.plain());
@@ -132,19 +132,12 @@ fn notes(project: &Project, secrets: &[String], from_shell: BTreeSet<String>) ->
         let tag = service.image.rsplit('/').next().and_then(|it| it.split_once(':'));
         let has_version = tag.is_some_and(|(_, tag)| tag.contains(char::is_numeric));
         unpinned.extend((!has_version).then(|| name.clone()));
-        let mut kinds = service.mounts.iter().map(|it| it.kind);
-        let has_data = kinds.any(|it| matches!(it, MountKind::Volume | MountKind::Folder));
-        volatile.extend((!has_data).then(|| name.clone()));
     }
     let devices = project.devices.iter().map(|it| it.source.to_string()).collect();
     let risks = [
         ("these passwords are not random, so change them before the first start", fixed),
         ("these services accept connections without the proxy", open),
         ("these services name no image version, so an update can be a major one", unpinned),
-        (
-            "these services have no volume, so a move keeps only the volumes that their images declare",
-            volatile,
-        ),
         ("the project gets these devices of its node", devices),
         ("`apply` takes these variables from your shell instead of `.env`", from_shell),
     ];

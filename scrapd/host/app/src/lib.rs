@@ -38,8 +38,8 @@ mod linux;
 pub const INSIDE: &str = "/run/app";
 /// Where the container has the unpacked images, read-only.
 pub const IMAGES: &str = "/run/images";
-/// Where the container has the file system for the writable layers of its services.
-pub const LAYERS: &str = "/run/layers";
+/// Where the container has the file system for the caches and temporary files of its services.
+pub const SCRATCH: &str = "/run/layers";
 /// Where the container has its devices. A service has its own at the same path.
 pub const DEVICES: &str = "/dev/.node";
 /// The directory in [`DEVICES`] with a directory for each service. Without it, all services get all devices.
@@ -66,7 +66,7 @@ pub struct Plan {
     pub app: App,
     /// The image of each service, by the name of the service.
     pub images: BTreeMap<String, PlannedImage>,
-    /// Changes when the data of the grain are replaced, or come from another node. This discards the writable layers.
+    /// Changes when the data of the grain are replaced, or come from another node. This discards the temporary files.
     #[serde(default)]
     pub generation: String,
     /// Changes with the settings that the container gets only at its start.

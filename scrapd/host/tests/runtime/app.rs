@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use scrap_host::app::{
-    DEVICES, IMAGES, INSIDE, LAYERS, OWN_DEVICES, PROGRAM, Plan, PlannedImage, stage,
+    DEVICES, IMAGES, INSIDE, OWN_DEVICES, PROGRAM, Plan, PlannedImage, SCRATCH, stage,
 };
 use scrap_host::net::{GATEWAY4, Interface};
 use scrap_host::runtime::{
@@ -125,7 +125,7 @@ impl AppBench {
         self.lxc.runtime.prepare(WEB, &data, ids).await.unwrap();
         let scratch = Some(Bytes(64 << 20));
         let mut mounts = vec![
-            Mount { is_writable: true, scratch, ..Mount::read_only(self.path("layers"), LAYERS) },
+            Mount { is_writable: true, scratch, ..Mount::read_only(self.path("layers"), SCRATCH) },
             Mount::read_only(folder, INSIDE),
             Mount::read_only("/usr", "/usr"),
             Mount::read_only(self.path("secrets"), "/run/secrets"),

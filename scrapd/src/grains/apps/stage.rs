@@ -41,7 +41,7 @@ pub(crate) async fn stage(
     let scratch =
         Some(desired.spec.resources.disk).filter(|it| it.0 > 0).or(Some(LAYERS_WITH_AUTO_DISK));
     mounts.extend([
-        Mount { is_writable: true, scratch, ..Mount::read_only(folder.join(LAYERS), app::LAYERS) },
+        Mount { is_writable: true, scratch, ..Mount::read_only(folder.join(LAYERS), app::SCRATCH) },
         Mount::read_only(&folder, app::INSIDE),
         Mount::read_only(Path::new("/usr"), "/usr"),
     ]);

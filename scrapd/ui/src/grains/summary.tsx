@@ -108,8 +108,8 @@ const SERVICE_TONES: Record<Schemas['ServiceActivity'], Tone> = {
 
 const SERVICE_VERBS = { start: 'Start', stop: 'Stop', restart: 'Restart' };
 
-/** Services that write more than this outside of their volumes may have data there. */
-const LAYERS_WARNING = 64 * 2 ** 20;
+/** The share of their space from which temporary files cause a warning. */
+const LAYERS_WARNING = 0.8;
 
 function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) {
   const read = useRead(() => body(api.GET('/v1/grains/{name}/services', named(name))), [name], { everyMs: 15_000 });
@@ -154,10 +154,10 @@ function Services({ name, app }: { name: string; app?: Schemas['App'] | null }) 
           ]} />
         )}
       </Loaded>
-      {layers && bytesOf(layers.used) >= Math.min(LAYERS_WARNING, bytesOf(layers.limit) / 2) && (
+      {layers && bytesOf(layers.used) >= LAYERS_WARNING * bytesOf(layers.limit) && (
         <p class="warn">
-          The services have written {size(layers.used)} of at most {size(layers.limit)} outside of their volumes. It has
-          no copy and no backup, and a move loses it. Mount a volume at each directory with data.
+          The caches and temporary files of the services use {size(layers.used)} of at most {size(layers.limit)}. Remove
+          files in /tmp and /var/cache, or raise the disk limit and restart the grain.
         </p>
       )}
     </Card>

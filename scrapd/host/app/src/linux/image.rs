@@ -188,9 +188,10 @@ impl Image {
     }
 }
 
-fn resolve(root: &Path, path: &str) -> Option<PathBuf> {
+/// Returns the place of a path in a root. Resolves links as a program with this root does.
+pub(super) fn resolve(root: &Path, path: &str) -> Option<PathBuf> {
     let (root, flags) = (File::open(root).ok()?, OFlags::PATH | OFlags::CLOEXEC);
-    let file = open_in_root(root, path, flags, Mode::empty(), Mounts::Reject).ok()?;
+    let file = open_in_root(root, path, flags, Mode::empty(), Mounts::Cross).ok()?;
     fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 

@@ -1,20 +1,31 @@
-//! Mounts the root of each service: its read-only image with a writable layer above it.
+//! Mounts the root of each service: its read-only image with a writable layer above it. This layer is in the dataset of
+//! the grain. A second one is on the node, and has the directories for temporary files.
 //!
-//! **Invariant:** the name of a layer contains a hash of the image, the definition of the service and the generation of
-//! the data. So a service never finds what it wrote with another one of these.
+//! **Invariant:** a service finds only what it wrote with the same [`Definition`]. It starts after its replaced layers
+//! are removed, and these are removed after the new volumes have got their files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::os::unix::fs::{DirEntryExt as _, symlink};
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use scrap_schema::spec::app::{PrivateValues, Service};
+use scrap_host_os::files::if_present;
+use scrap_schema::spec::app::{
+    IMPORTED_LAYERS, LAYERS, PrivateValues, Service, TEMPORARY_DIRECTORIES,
+};
 
-use super::image::Image;
+use super::image::{Image, resolve};
 use super::output::log;
-use super::{Context as _, Result, command, folder_of};
-use crate::{LAYERS, Plan};
+use super::{Context as _, Result, folder_of, volumes};
+use crate::{Plan, SCRATCH};
+
+mod definition;
+mod layer;
+
+use definition::Definition;
+use layer::{Layer, remove_layers};
 
 /// Returns the root of a service.
 pub(super) fn root_of(service: &str) -> PathBuf {
@@ -35,84 +46,167 @@ fn short_hash(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex().chars().take(32).collect()
 }
 
+/// Returns the directory with the layers for temporary files. Other data of the grain get another one.
+fn temporary_layers(plan: &Plan) -> PathBuf {
+    Path::new(SCRATCH).join(short_hash(&plan.generation))
+}
+
+/// Returns the layer of a service in the dataset, and that for its temporary files.
+fn layers_of(plan: &Plan, name: &str) -> [Layer; 2] {
+    [Path::new(LAYERS), &temporary_layers(plan)].map(|it| Layer(it.join(name)))
+}
+
 /// Unmounts the root of a service that does not run.
 pub(super) fn unmount(service: &str) -> Result<()> {
     umount2(&root_of(service), MntFlags::MNT_DETACH)
         .cannot(format_args!("unmount the files of service `{service}`"))
 }
 
-/// Removes the outdated layers, and mounts the roots of all services except those that are `running`. Returns the
-/// services that have a new layer.
+/// Mounts the roots of all services except those that are `running`. Returns the services that have a new layer.
 pub(super) fn mount_all<'a>(
     plan: &'a Plan,
     values: &PrivateValues,
     running: &BTreeSet<String>,
 ) -> Result<BTreeSet<&'a str>> {
-    let layer_of = |(name, service): (&'a String, &Service)| {
+    let mut renewed = BTreeSet::new();
+    for name in plan.app.services.keys().filter(|name| !running.contains(*name)) {
+        let (service, image) = plan.service(name)?;
+        let (definition, work) =
+            (Definition::of(plan, values, name)?, format!("mount the files of `{name}`"));
+        let [kept, temporary] = layers_of(plan, name);
         let hash = short_hash(&(definition_hash(service, values) + &plan.generation));
-        (name.as_str(), Path::new(LAYERS).join(format!("{name}.{hash}")))
-    };
-    let layers: BTreeMap<_, _> = plan.app.services.iter().map(layer_of).collect();
-    if !Path::new(LAYERS).exists() {
-        let reason = "the daemon of this node is older than its installed programs";
-        return Err(format!("{reason}: restart `scrapd`, and then the grain"));
-    }
-    for entry in fs::read_dir(LAYERS).cannot(format_args!("read {LAYERS}"))?.flatten() {
-        let path = entry.path();
-        if !layers.values().any(|layer| *layer == path) && !path.ends_with("lost+found") {
-            // A layer that is removed in part must not keep its name.
-            let trash = path.with_extension(format!("old{}", entry.ino()));
-            let removed = fs::rename(&path, &trash).and_then(|()| crate::remove_tree(&trash));
-            removed.cannot(format_args!("remove {}", path.display()))?;
+        let former = Path::new(SCRATCH).join(format!("{name}.{hash}"));
+        let is_converted = convert_former_layer(name, &former, &temporary).cannot(&work)?;
+        if kept.renew(&definition).cannot(&work)? && !is_converted {
+            renewed.insert(name.as_str());
+        }
+        temporary.renew(&definition).cannot(&work)?;
+        match service.process.read_only {
+            // Only mount points are written.
+            true => temporary.mount(&image.files, &image.root),
+            false => mount_writable(name, &image, &kept, &temporary),
+        }
+        .cannot(&work)?;
+        mark_as_container(&image);
+        if plan.app.incoming.is_none() {
+            unpack_imported(name).cannot(format_args!("unpack the imported files of `{name}`"))?;
         }
     }
-    let mut new = BTreeSet::new();
-    for (name, layer) in layers.into_iter().filter(|(name, _)| !running.contains(*name)) {
-        new.extend((!layer.exists()).then_some(name));
-        mount_root(name, &plan.service(name)?.1, &layer)
-            .cannot(format_args!("mount the files of service `{name}`"))?;
+    Ok(renewed)
+}
+
+fn mount_writable(name: &str, image: &Image, kept: &Layer, temporary: &Layer) -> io::Result<()> {
+    kept.mount(&image.files, &image.root)?;
+    let other = folder_of(name).join("temporary");
+    temporary.mount(&image.files, &other)?;
+    for path in TEMPORARY_DIRECTORIES {
+        if let Some((from, to)) =
+            plain_directory(&other, path).zip(plain_directory(&image.root, path))
+        {
+            mount(Some(&from), &to, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
+        }
     }
-    Ok(new)
+    Ok(umount2(&other, MntFlags::MNT_DETACH)?)
+}
+
+/// Returns the place of a directory in a root, unless a link leads to it.
+fn plain_directory(root: &Path, path: &str) -> Option<PathBuf> {
+    resolve(root, path).filter(|it| it.is_dir() && *it == root.join(path.trim_start_matches('/')))
+}
+
+/// Programs recognise a container by these files. A service can start without them, for example on a full layer.
+fn mark_as_container(image: &Image) {
+    let _ = File::create_new(image.root.join(".dockerenv"));
+    let _ = image.resolve_in_root("/etc").map(|etc| symlink("/proc/mounts", etc.join("mtab")));
+}
+
+fn imported_layer(name: &str) -> io::Result<PathBuf> {
+    volumes::path_of(&format!("{IMPORTED_LAYERS}/{name}.tar")).map_err(io::Error::other)
+}
+
+fn unpack_imported(name: &str) -> io::Result<()> {
+    let path = imported_layer(name)?;
+    let Some(archive) = if_present(File::open(&path))? else { return Ok(()) };
+    let changes = BufReader::new(&archive);
+    let warning = scrap_archive::mirror::unpack_changes(changes, File::open(root_of(name))?)?;
+    warning.into_iter().for_each(log);
+    rustix::fs::syncfs(&archive)?;
+    fs::remove_file(&path)?;
+    rustix::fs::syncfs(&archive).map_err(io::Error::from)
+}
+
+/// Turns a layer that version 0.1.7 has stored on the node into an imported one, and keeps it for the temporary files.
+/// Returns whether there was one.
+fn convert_former_layer(name: &str, former: &Path, temporary: &Layer) -> io::Result<bool> {
+    let files = ["copy", "upper"].iter().find_map(|it| File::open(former.join(it)).ok());
+    let Some(files) = files else { return Ok(false) };
+    let path = imported_layer(name)?;
+    [&path, &temporary.0]
+        .into_iter()
+        .filter_map(|it| it.parent())
+        .try_for_each(fs::create_dir_all)?;
+    let archive = File::create(path)?;
+    scrap_archive::layer::pack_upper(&files, &archive)?;
+    archive.sync_all()?;
+    crate::remove_tree(&temporary.0)?;
+    fs::rename(former, &temporary.0).map(|()| true)
+}
+
+/// Mounts the replaced layer of a service if the service has written files at a path. Returns the place of this path,
+/// with the files of the image.
+pub(super) fn replaced_files(plan: &Plan, name: &str, path: &str) -> Result<Option<PathBuf>> {
+    let image = plan.service(name)?.1;
+    // The layers have the files where the links of the image lead.
+    let real = image
+        .resolve(path)
+        .and_then(|it| Some(Path::new("/").join(it.strip_prefix(&image.files).ok()?)));
+    let path = real.as_deref().and_then(Path::to_str).unwrap_or(path);
+    let layers = layers_of(plan, name).map(|it| it.replaced());
+    let Some((layer, target)) =
+        layers.iter().zip(replaced_roots(name)).find(|(layer, _)| layer.has_changes(path))
+    else {
+        return Ok(None);
+    };
+    if !target.exists() {
+        layer
+            .mount(&image.files, &target)
+            .cannot(format_args!("read the earlier files of `{name}`"))?;
+    }
+    Ok(resolve(&target, path))
+}
+
+fn replaced_roots(name: &str) -> [PathBuf; 2] {
+    ["replaced", "replaced-temporary"].map(|it| folder_of(name).join(it))
+}
+
+/// Removes the replaced layers, those of removed services, and the temporary files that belong to other data.
+pub(super) fn remove_outdated(plan: &Plan) -> Result<()> {
+    for target in
+        plan.app.services.keys().flat_map(|it| replaced_roots(it)).filter(|it| it.exists())
+    {
+        umount2(&target, MntFlags::MNT_DETACH).cannot("unmount a replaced layer")?;
+        fs::remove_dir(&target).cannot("unmount a replaced layer")?;
+    }
+    let _is_missing = volumes::path_of(IMPORTED_LAYERS).map(fs::remove_dir);
+    let temporary = temporary_layers(plan);
+    let is_used = |path: &Path| plan.app.services.keys().any(|name| path.ends_with(name));
+    remove_all_except(Path::new(LAYERS), is_used)?;
+    remove_all_except(&temporary, is_used)?;
+    remove_all_except(Path::new(SCRATCH), |path| path == temporary || path.ends_with("lost+found"))
+}
+
+fn remove_all_except(directory: &Path, is_kept: impl Fn(&Path) -> bool) -> Result<()> {
+    let work = format!("remove old layers from {}", directory.display());
+    let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let outdated = entries.cannot(&work)?.into_iter().map(|it| it.path()).filter(|it| !is_kept(it));
+    outdated.into_iter().try_for_each(|path| remove_layers(&path)).cannot(&work)
 }
 
 /// Mounts another image over the root of a service. The next setup removes its layer.
 pub(super) fn cover_root(name: &str, image: &Image) -> Result<()> {
-    let layer = Path::new(LAYERS).join(format!("{name}.other"));
-    mount_root(name, image, &layer).cannot(format_args!("mount the previous image of `{name}`"))
-}
-
-fn mount_root(name: &str, image: &Image, layer: &Path) -> std::io::Result<()> {
-    let (root, upper, work) = (root_of(name), layer.join("upper"), layer.join("work"));
-    [&root, &upper, &work].into_iter().try_for_each(fs::create_dir_all)?;
-    let options = format!(
-        "lowerdir={},upperdir={},workdir={},userxattr",
-        image.files.display(),
-        upper.display(),
-        work.display()
-    );
-    let overlay = Some("overlay");
-    if let Err(error) = mount(overlay, &root, overlay, MsFlags::empty(), Some(options.as_str())) {
-        log(format_args!("{name} gets a copy of its image, because an overlay fails: {error}"));
-        mount(Some(&copy_of(image, layer)?), &root, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-    }
-    // Programs recognise a container by these files. A service can start without them, for example on a full layer.
-    let _ = fs::File::create_new(root.join(".dockerenv"));
-    let _ = image.resolve_in_root("/etc").map(|etc| symlink("/proc/mounts", etc.join("mtab")));
+    let layer = Layer(Path::new(SCRATCH).join(format!("{name}.other")));
+    let mounted = layer.mount(&image.files, &image.root);
+    mounted.cannot(format_args!("mount the previous image of `{name}`"))?;
+    mark_as_container(image);
     Ok(())
-}
-
-/// Returns a writable copy of an image, for kernels and file systems that support no overlay in a user namespace.
-fn copy_of(image: &Image, layer: &Path) -> std::io::Result<PathBuf> {
-    let (copy, unfinished) = (layer.join("copy"), layer.join("unfinished"));
-    if !copy.exists() {
-        crate::remove_tree(&unfinished)?;
-        let output = command("cp").arg("-a").args([&image.files, &unfinished]).output()?;
-        if !output.status.success() {
-            let message = super::output::summary(&String::from_utf8_lossy(&output.stderr));
-            return Err(std::io::Error::other(message));
-        }
-        rustix::fs::syncfs(fs::File::open(layer)?)?;
-        fs::rename(unfinished, &copy)?;
-    }
-    Ok(copy)
 }

@@ -1,7 +1,7 @@
 //! Creates the data of an application in the root of its grain: the volumes, and the record of its version.
 //!
 //! A volume gets its name when it is complete. As in Docker, it is filled again only if it is empty when one of its
-//! services gets a new writable layer.
+//! services gets a new writable layer. Unlike in Docker, it gets what the service had written at its path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, FileTimes, Permissions};
@@ -18,7 +18,7 @@ use scrap_schema::spec::app::{
 };
 use serde_json::json;
 
-use super::{Context as _, Result, remove};
+use super::{Context as _, Result, layers, remove};
 use crate::{Plan, SHARED};
 
 const VOLUMES: &str = "/volumes";
@@ -33,16 +33,22 @@ const ROOT: Owner = (0, 0);
 
 /// The first content of a volume.
 struct Content {
-    /// A folder or file of an image. Without one, the volume gets the files of the secret that are below its name.
+    /// A folder or file of an image or a layer. Without one, the volume gets the files of the secret below its name.
     original: Option<PathBuf>,
+    /// Whether the service has written to `original`.
+    is_written: bool,
     is_folder_of_project: bool,
     owner: Owner,
 }
 
 impl Content {
     /// Of several services that share a volume, the first one with the highest rank fills it.
-    fn rank(&self) -> (bool, bool) {
-        (self.original.as_deref().is_some_and(has_entries), self.original.is_some())
+    fn rank(&self) -> (bool, bool, bool) {
+        (self.is_written, self.has_entries(), self.original.is_some())
+    }
+
+    fn has_entries(&self) -> bool {
+        self.original.as_deref().is_some_and(has_entries)
     }
 }
 
@@ -104,11 +110,24 @@ pub(super) fn create_missing(
     for name in plan.app.start_order() {
         let (service, image) = plan.service(name)?;
         for mount in plan.mounts(name, service, &image) {
-            if !matches!(mount.kind, MountKind::Volume | MountKind::Folder) {
+            let written = match mount.kind {
+                MountKind::Project | MountKind::Tmpfs | MountKind::TimeZone => continue,
+                _ if mount.read_only || !renewed.contains(name) => None,
+                _ => layers::replaced_files(plan, name, &mount.target)?,
+            };
+            if mount.kind == MountKind::Shared {
+                if let Some(written) = written {
+                    fill_shared(&shared_path(&mount.source)?, &written)
+                        .cannot(format_args!("fill the volume `{}`", mount.source))?;
+                }
                 continue;
             }
             let is_folder_of_project = mount.kind == MountKind::Folder;
-            let original = image.resolve(&mount.target).filter(|_| !is_folder_of_project);
+            let written =
+                written.filter(|_| !is_folder_of_project || !has_files(values, &mount.source));
+            let is_written = written.is_some();
+            let original =
+                written.or_else(|| image.resolve(&mount.target).filter(|_| !is_folder_of_project));
             let may_refill = renewed.contains(name) && original.as_deref().is_some_and(has_entries);
             let path = path_of(&mount.source)?;
             if path.exists() && !(may_refill && is_empty_folder(&path)) {
@@ -120,7 +139,7 @@ pub(super) fn create_missing(
                 ));
             }
             let owner = image.owner(service).cannot(format_args!("start `{name}`"))?;
-            let new = Content { original, is_folder_of_project, owner };
+            let new = Content { original, is_written, is_folder_of_project, owner };
             if missing.get(&mount.source).is_none_or(|first| first.rank() < new.rank()) {
                 missing.insert(mount.source, new);
             }
@@ -129,12 +148,30 @@ pub(super) fn create_missing(
     for (source, content) in &missing {
         // An outer volume may have brought it.
         let path = path_of(source)?;
-        if !path.exists() || content.rank().0 && is_empty_folder(&path) {
+        if !path.exists() || content.has_entries() && is_empty_folder(&path) {
             create(&path, source, content, values)
                 .cannot(format_args!("create the volume `{source}`"))?;
         }
     }
     Ok(())
+}
+
+/// Copies the content of a directory into a shared volume, if that is empty.
+fn fill_shared(volume: &Path, original: &Path) -> io::Result<()> {
+    let new = volume.join(UNFINISHED);
+    remove(&new).map_err(io::Error::other)?;
+    if !is_empty_folder(volume) || !original.is_dir() {
+        return Ok(());
+    }
+    in_parent(&new, || {
+        copy(original, &new, &mut BTreeMap::new())?;
+        rustix::fs::syncfs(File::open(volume)?)?;
+        for entry in fs::read_dir(&new)?.collect::<io::Result<Vec<_>>>()? {
+            fs::rename(entry.path(), volume.join(entry.file_name()))?;
+        }
+        fs::remove_dir(&new)
+    })?;
+    File::open(volume)?.sync_all()
 }
 
 fn has_entries(path: &Path) -> bool {
@@ -204,7 +241,7 @@ fn create(path: &Path, source: &str, content: &Content, values: &PrivateValues) 
         None => as_owner(content.owner, || fs::create_dir(&new)),
     })?;
     let parent = File::open(parent)?;
-    if content.rank().0 || content.is_folder_of_project || new.is_file() {
+    if content.has_entries() || content.is_folder_of_project || new.is_file() {
         rustix::fs::syncfs(&parent)?;
     }
     fs::rename(&new, path)?;
@@ -242,10 +279,14 @@ fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 /// Copies folders, files and links with their owners, modes, times and file capabilities. Follows no link. `linked` has
-/// the copies of the files with hard links, by their inode.
-fn copy(from: &Path, to: &Path, linked: &mut BTreeMap<u64, PathBuf>) -> io::Result<()> {
+/// the copies of the files with hard links, by their device and inode.
+pub(super) fn copy(
+    from: &Path,
+    to: &Path,
+    linked: &mut BTreeMap<(u64, u64), PathBuf>,
+) -> io::Result<()> {
     let about = fs::symlink_metadata(from)?;
-    let owner = (about.uid(), about.gid());
+    let (owner, inode) = ((about.uid(), about.gid()), (about.dev(), about.ino()));
     let finish = |file: File| {
         file.set_times(FileTimes::new().set_modified(about.modified()?))?;
         file.set_permissions(about.permissions())
@@ -260,10 +301,10 @@ fn copy(from: &Path, to: &Path, linked: &mut BTreeMap<u64, PathBuf>) -> io::Resu
     } else if about.is_symlink() {
         let target = fs::read_link(from)?;
         as_owner(owner, || symlink(target, to))
-    } else if let Some(first) = linked.get(&about.ino()) {
+    } else if let Some(first) = linked.get(&inode) {
         as_owner(owner, || fs::hard_link(first, to))
     } else if about.is_file() {
-        linked.extend((about.nlink() > 1).then(|| (about.ino(), to.to_owned())));
+        linked.extend((about.nlink() > 1).then(|| (inode, to.to_owned())));
         let mut original = File::open(from)?;
         as_owner(owner, || {
             let mut file = File::create_new(to)?;

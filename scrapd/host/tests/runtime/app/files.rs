@@ -8,8 +8,10 @@ use super::*;
 
 mod contained_tests {
     super::contained! {
-        layer_survives_restarts_until_the_definition_or_the_data_change
-        layers_cannot_exceed_their_limit
+        layer_is_kept_until_the_definition_changes
+        temporary_files_stay_on_the_node_within_their_limit
+        new_mounts_start_with_the_files_of_the_layer
+        layer_of_the_last_release_moves_into_the_dataset
         bound_file_keeps_what_a_service_has_written
         read_only_folder_follows_the_project
         shared_volume_replaces_the_volume_of_the_image
@@ -20,7 +22,7 @@ fn file(content: &str) -> Value {
     json!({"mode": 0o644, "base64": base64::engine::general_purpose::STANDARD.encode(content)})
 }
 
-async fn layer_survives_restarts_until_the_definition_or_the_data_change() {
+async fn layer_is_kept_until_the_definition_changes() {
     let counting = script(&format!("echo -n x >>/starts; {IDLE}"));
     let mut bench = AppBench::new(json!({
         "a": {"command": counting, "env": {"KEY": "${A}"}},
@@ -41,23 +43,100 @@ async fn layer_survives_restarts_until_the_definition_or_the_data_change() {
     assert_eq!(starts(&bench, 1).await, ["x", "xxx"]);
     bench.service("b").digest = Some(format!("sha256:{}", "1".repeat(64)));
     assert_eq!(starts(&bench, 1).await, ["xx", "x"]);
-    "restored".clone_into(&mut bench.plan.generation);
-    assert_eq!(starts(&bench, 1).await, ["x", "x"]);
+    "moved".clone_into(&mut bench.plan.generation);
+    fs::remove_dir_all(bench.path("layers")).unwrap();
+    assert_eq!(starts(&bench, 2).await, ["xxx", "xx"]);
     assert!(!bench.path("images/root-a/starts").exists());
     assert!(!bench.log().await.contains("gets a copy"));
 }
 
-async fn layers_cannot_exceed_their_limit() {
-    let bench = AppBench::new(json!({"one": {"command": script(IDLE)}})).await;
+async fn temporary_files_stay_on_the_node_within_their_limit() {
+    let mut bench = AppBench::new(json!({"one": {"command": script(IDLE)}})).await;
+    bench.add_file("one", "/var/cache/seed", "image ");
     bench.start_and_wait(1).await;
-    let text = bench.shell("one", "! dd if=/dev/zero of=/big bs=1M count=100").await;
+    let text = bench.shell("one", "! dd if=/dev/zero of=/var/cache/big bs=1M count=100").await;
     assert!(text.contains("No space left"), "{text}");
     let usage = AnyRuntime::Lxc(bench.lxc.runtime.clone()).scratch_usage(WEB).unwrap();
     assert!(usage.limit <= Bytes(64 << 20) && usage.used.0 > usage.limit.0 / 10 * 9, "{usage:?}");
     // A full layer does not prevent the next start.
     bench.stop().await;
     bench.start_and_wait(1).await;
-    bench.shell("one", "rm /big && dd if=/dev/zero of=/small bs=1M count=10").await;
+    bench.shell("one", "cd /var/cache && rm big && dd if=/dev/zero of=small bs=1M count=10").await;
+    bench.stop().await;
+    assert!(!bench.lxc.rootfs().join("layers/one/upper/var/cache").exists());
+    "restored".clone_into(&mut bench.plan.generation);
+    bench.start_and_wait(1).await;
+    assert_eq!(bench.shell("one", "cd /var/cache; cat seed; echo *").await, "image seed\n");
+    bench.stop().await;
+}
+
+async fn new_mounts_start_with_the_files_of_the_layer() {
+    let mut bench = AppBench::new(json!({"one": {"command": script(IDLE)}})).await;
+    let written = ["/data", "/site", "/tmp/db", "/music"];
+    for directory in written.into_iter().chain(["/untouched"]) {
+        bench.add_file("one", &format!("{directory}/seed"), "");
+        bench.add_file("one", &format!("{directory}/deleted"), "");
+    }
+    bench.start_and_wait(1).await;
+    for directory in written {
+        bench.shell("one", &format!("cd {directory} && rm deleted && touch new /outside")).await;
+    }
+    bench.stop().await;
+    let mount = |kind, source, target| json!({"kind": kind, "source": source, "target": target});
+    bench.service("one").mounts = serde_json::from_value(json!([
+        mount("volume", "data", "/data"),
+        mount("folder", "site", "/site"),
+        mount("volume", "db", "/tmp/db"),
+        mount("shared", "music", "/music"),
+        mount("folder", "untouched", "/untouched"),
+    ]))
+    .unwrap();
+    let music = bench.path("music");
+    fs::create_dir(&music).unwrap();
+    let (shared, target) = (Some(SharedOwners::default()), format!("{SHARED}/music"));
+    bench.mounts.push(Mount { is_writable: true, shared, ..Mount::read_only(&music, &target) });
+    bench.start_and_wait(1).await;
+    for directory in written {
+        assert_eq!(
+            bench.shell("one", &format!("ls -A {directory}")).await,
+            "new\nseed\n",
+            "{directory}"
+        );
+    }
+    assert_eq!(bench.shell("one", "test ! -e /outside && ls -A /untouched").await, "");
+    bench.stop().await;
+    assert!(music.join("new").exists());
+    assert_eq!(fs::read_dir(bench.lxc.rootfs().join("layers")).unwrap().count(), 1);
+}
+
+async fn layer_of_the_last_release_moves_into_the_dataset() {
+    let mut bench =
+        AppBench::new(json!({"one": {"command": ["sleep", "1000"], "process": {"init": true}}}))
+            .await;
+    for file in ["/etc/deleted", "/old/hidden", "/tmp/seed"] {
+        bench.add_file("one", file, "");
+    }
+    // The name that version 0.1.7 gives the layer of this service.
+    let upper = bench.path("layers/files/one.c419977fe967b715fb312cf6656ec4bd/upper");
+    ["etc", "old", "tmp"].iter().for_each(|it| fs::create_dir_all(upper.join(it)).unwrap());
+    ["etc/new", "old/new", "tmp/new"].iter().for_each(|it| fs::write(upper.join(it), "").unwrap());
+    let whiteout = rustix::fs::FileType::CharacterDevice;
+    rustix::fs::mknodat(rustix::fs::CWD, upper.join("etc/deleted"), whiteout, 0.into(), 0).unwrap();
+    rustix::fs::setxattr(
+        upper.join("old"),
+        "user.overlay.opaque",
+        b"y",
+        rustix::fs::XattrFlags::empty(),
+    )
+    .unwrap();
+    shift_owners(&bench.path("layers/files"), bench.lxc.ids.base);
+    let list = "test ! -e /etc/deleted && echo /etc/new* /old/* /tmp/*";
+    bench.start_and_wait(1).await;
+    assert_eq!(bench.shell("one", list).await, "/etc/new /old/new /tmp/new /tmp/seed\n");
+    bench.stop().await;
+    "moved".clone_into(&mut bench.plan.generation);
+    bench.start_and_wait(2).await;
+    assert_eq!(bench.shell("one", list).await, "/etc/new /old/new /tmp/seed\n");
     bench.stop().await;
 }
 

@@ -1,8 +1,8 @@
 //! Stops the services that an update touches, and replaces them while the others keep running. The node freezes the
 //! container in between, and takes the snapshot for the undo.
 //!
-//! **Invariant:** a service keeps running only if this snapshot has all that it has acknowledged. So it has no data in
-//! the dataset, or is a database server.
+//! **Invariant:** a service keeps running only if this snapshot has all that it has acknowledged. So it writes to no
+//! volume and no mounted file of the dataset, or is a database server.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -70,7 +70,7 @@ impl Setup {
         all
     }
 
-    /// Returns whether a service can write to the dataset of the grain.
+    /// Returns whether a service can write to a volume or a file in the dataset of the grain.
     pub(super) fn has_data(&self, name: &str) -> bool {
         self.data_of(name).iter().any(|it| !it.read_only)
     }
@@ -102,6 +102,7 @@ impl Setup {
         let renewed = layers::mount_all(plan, values, &running)?;
         if plan.app.incoming.is_none() {
             volumes::create_missing(plan, values, &renewed)?;
+            layers::remove_outdated(plan)?;
             project_files::update(plan, values)?;
         }
         network::configure(&plan.app, layout, &running)?;

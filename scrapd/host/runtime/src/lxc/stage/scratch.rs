@@ -38,7 +38,7 @@ pub(super) fn mount(folder: &Path, size: Bytes, root: u32, path: &Path) -> io::R
         } {
             Ok(()) => return fs::write(path.with_file_name(LIMITED), ""),
             Err(error) => {
-                tracing::warn!(%error, folder = %folder.display(), "cannot limit the writable layers of a grain")
+                tracing::warn!(%error, folder = %folder.display(), "cannot limit the temporary files of a grain")
             }
         }
         ignore_not_found(fs::remove_file(&image))?;

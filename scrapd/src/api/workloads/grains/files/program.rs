@@ -186,7 +186,7 @@ impl CopyProgram {
         }
         if self.is_app {
             return failure.hint(
-                "only volumes can be copied: they are in /volumes/NAME, and bound folders in /volumes/_project/DIR",
+                "volumes are in /volumes/NAME, bound directories in /volumes/_project/DIR, and other files in /layers/SERVICE",
             );
         }
         failure
