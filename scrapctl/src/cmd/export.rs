@@ -5,24 +5,33 @@
 //!
 //! **Never:** write or bind a path through a link of the grain.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{BufReader, BufWriter, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use scrap_archive::layer::to_image_layer;
 use scrap_compose::export::{self, SECRETS, SHARED, VOLUMES};
 use scrap_schema::api::GrainView;
+use scrap_schema::problem::Code;
 use scrap_schema::spec::app::{
-    App, MountKind, PrivateValues, Version, is_service_name, is_volume_path,
+    App, LAYERS, MountKind, PrivateValues, Version, is_service_name, is_volume_path,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::data::waiting;
 use super::{Ctx, files, operation, show, snapshots, update};
 use crate::cli::ExportArgs;
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
+
+mod image;
+
+/// The files that each container runtime creates in a writable layer.
+const FILES_OF_RUNTIME: [&str; 5] =
+    ["/.dockerenv", "/etc/hostname", "/etc/hosts", "/etc/mtab", "/etc/resolv.conf"];
 
 pub(super) async fn export(ctx: &Ctx, args: &ExportArgs) -> Result<()> {
     let grain = update::application(ctx, &args.grain.grain).await?;
@@ -72,7 +81,7 @@ impl Export<'_> {
     async fn write(&self, stop: bool) -> Result<()> {
         let mut app = self.grain.spec.app().cloned().unwrap_or_default();
         let values = self.secrets(&app).await?;
-        self.images(&mut app).await?;
+        let images = self.images(&mut app).await?;
         if stop {
             let call = ApiCall::post(&["grains", self.name(), "stop"]);
             waiting::succeed(self.ctx, vec![self.ctx.client.send_for_json(&call).await?]).await?;
@@ -95,8 +104,14 @@ impl Export<'_> {
             }
         }
         self.put(".env", export::dotenv(&values.variables).as_bytes(), 0o600)?;
-        let file = show::to_yaml(&export::compose_file(&self.grain.spec, &app))?;
-        self.put("compose.yaml", file.as_bytes(), 0o644)
+        let mut file = export::compose_file(&self.grain.spec, &app);
+        for (name, archive) in &images {
+            if let Some(tag) = self.layer(&app, name, archive).await? {
+                let service = &mut file["services"][name];
+                service["x-original-image"] = std::mem::replace(&mut service["image"], tag.into());
+            }
+        }
+        self.put("compose.yaml", show::to_yaml(&file)?.as_bytes(), 0o644)
     }
 
     fn name(&self) -> &str {
@@ -149,9 +164,10 @@ impl Export<'_> {
         Ok(values)
     }
 
-    /// Writes the images, and adds all volumes that a service gets without naming them to its mounts.
-    async fn images(&self, app: &mut App) -> Result<()> {
-        let mut saved = std::collections::BTreeMap::new();
+    /// Writes the images, and adds all volumes that a service gets without naming them to its mounts. Returns the
+    /// archive of each service.
+    async fn images(&self, app: &mut App) -> Result<BTreeMap<String, PathBuf>> {
+        let (mut saved, mut archives) = (BTreeMap::new(), BTreeMap::new());
         for (name, service) in app.services.iter_mut().filter(|it| is_service_name(it.0)) {
             let own = self.path(&format!("images/{name}.tar"))?;
             let path =
@@ -162,13 +178,39 @@ impl Export<'_> {
                     self.ctx.client.open(&self.download("image").query("service", name)).await?;
                 files::save_file(response, &own).await?;
             }
-            let config =
-                configuration(path).map_err(|error| CommandFailure::unreadable(&*path, error))?;
+            let config = image::configuration(path)
+                .map_err(|error| CommandFailure::unreadable(&*path, error))?;
             let declared =
                 config["config"]["Volumes"].as_object().into_iter().flat_map(|it| it.keys());
             service.mounts = service.all_mounts(name, declared, &self.grain.spec.program().volumes);
+            archives.insert(name.clone(), path.clone());
         }
-        Ok(())
+        Ok(archives)
+    }
+
+    /// Adds an image with the writable layer of a service to an archive. Returns its tag, unless the layer is empty.
+    async fn layer(&self, app: &App, service: &str, archive: &Path) -> Result<Option<String>> {
+        let call = self.download("download").query("path", format!("{LAYERS}/{service}"));
+        let call = call.query("snapshot", self.snapshot.get().map_or("", String::as_str));
+        let packed = self.path("layer.tar")?;
+        match self.ctx.client.open(&call).await {
+            Err(failure) if failure.has_code(Code::NotFound) => return Ok(None),
+            response => files::save_file(response?, &packed).await?,
+        }
+        let mounts = app.services.get(service).into_iter().flat_map(|it| &it.mounts);
+        let stubs = Vec::from_iter(mounts.map(|it| it.target.as_str()).chain(FILES_OF_RUNTIME));
+        let is_stub =
+            |path: &Path| stubs.iter().any(|it| Path::new("/").join(path) == Path::new(it));
+        let tag = format!("localhost/{}:{service}", self.name());
+        let derive = || {
+            let (input, layer) = (File::open(&packed)?, tempfile::tempfile_in(self.folder)?);
+            fs::remove_file(&packed)?;
+            if !to_image_layer(BufReader::new(input), is_stub, BufWriter::new(&layer))? {
+                return Ok(None);
+            }
+            image::derive(archive, &tag, &layer).map(|()| Some(tag.clone()))
+        };
+        derive().map_err(|error| CommandFailure::unwritable(archive, error))
     }
 
     /// Writes all volumes from one snapshot.
@@ -217,10 +259,4 @@ impl Export<'_> {
             );
         }
     }
-}
-
-/// Returns the first entry of the archive of an image.
-fn configuration(path: &Path) -> io::Result<Value> {
-    let mut archive = tar::Archive::new(io::BufReader::new(File::open(path)?));
-    Ok(serde_json::from_reader(archive.entries()?.next().ok_or(io::ErrorKind::UnexpectedEof)??)?)
 }

@@ -25,6 +25,7 @@ use crate::render::text::{clean, span};
 mod cutover;
 mod docker;
 mod journal;
+mod layers;
 mod list;
 mod source;
 

@@ -1,12 +1,16 @@
 //! Copies the data while the containers run, and then hands the service over to the grain, or back to them.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
+use scrap_compose::docker::Container;
 use scrap_schema::api::{CopyView, GrainView};
 use scrap_schema::id::Name;
+use scrap_schema::spec::app::IMPORTED_LAYERS;
+use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Bytes;
 
-use super::{Journal, Source};
+use super::{Journal, Source, journal, layers};
 use crate::client::call::ApiCall;
 use crate::cmd::data::Data;
 use crate::cmd::data::waiting::{self, FIRST_PASS};
@@ -57,6 +61,7 @@ pub(super) async fn run(
     let stopped = Instant::now();
     journal.stop()?;
     data.send(ctx, &grain, indexes, since).await?;
+    send_layers(ctx, &grain, &containers, &journal::directory(&source.name)).await?;
     let after = source.unchanged()?;
     for container in &after {
         let has_run = containers.iter().any(|it| it.id == container.id && it.is_running());
@@ -80,6 +85,21 @@ pub(super) async fn run(
     ctx.print.note("starting the services on trial");
     waiting::succeed(ctx, waiting::release(ctx, &grain, true).await?).await?;
     Ok(Times { first_pass_ms, downtime_ms: ms_since(stopped) })
+}
+
+/// Copies the writable layers of the stopped containers, and removes those of an earlier attempt. Their archives are in
+/// `directory` meanwhile.
+async fn send_layers(
+    ctx: &Ctx,
+    grain: &GrainView,
+    containers: &[Container],
+    directory: &Path,
+) -> Result<()> {
+    let archives =
+        tempfile::tempdir_in(directory).map_err(|it| CommandFailure::unwritable(directory, it))?;
+    layers::pack(containers, archives.path())?;
+    let data = Data::measure([(IMPORTED_LAYERS.to_owned(), archives.path().to_owned())])?;
+    data.send(ctx, grain, data.indexes(ctx, grain).await?, Timestamp(0)).await.map(drop)
 }
 
 /// Ends an attempt that has failed or was killed. Returns `true` if the grain has taken over. Otherwise the containers

@@ -12,17 +12,6 @@ use crate::cmd::compose::{Folder, LocalProject};
 use crate::cmd::{Ctx, show};
 use crate::failure::{CommandFailure, Result};
 
-/// Containers write here without expecting to keep it.
-const SCRATCH: [&str; 8] = [
-    "/tmp",
-    "/run",
-    "/var/run",
-    "/var/tmp",
-    "/var/cache",
-    "/var/log",
-    "/sbin/docker-init",
-    "/usr/sbin/docker-init",
-];
 /// Number of items that a notice names.
 const NAMED_MAX: usize = 8;
 
@@ -106,14 +95,13 @@ impl Source {
         let mut project = self.local.read(Some(&built_images(&self.containers)))?;
         let paths = project.take_over(&self.containers).into_iter();
         let paths = paths.map(|(place, path)| (place, self.local.folder.path.join(path)));
-        project.notices.extend(self.left_behind()?);
+        project.notices.extend(self.left_behind());
         Ok((project, paths.collect()))
     }
 
-    /// Returns the notices about other containers, and about files outside of volumes.
-    fn left_behind(&self) -> Result<Vec<Remark>> {
-        let (mut peers, mut sharing, mut unsaved) =
-            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    /// Returns the notices about other containers.
+    fn left_behind(&self) -> Vec<Remark> {
+        let (mut peers, mut sharing) = (BTreeSet::new(), BTreeSet::new());
         for own in &self.containers {
             for other in &self.others {
                 if other.networks().any(|network| own.networks().any(|it| it == network)) {
@@ -124,17 +112,6 @@ impl Source {
                 };
                 let shared = own.data_paths().filter(is_shared);
                 sharing.extend(shared.map(|it| format!("{} ({})", it.display(), other.name())));
-            }
-            let changes = docker::run("diff", &[&own.id])?;
-            let changes: BTreeSet<&Path> =
-                changes.lines().filter_map(|it| it.get(2..)).map(Path::new).collect();
-            let parents: BTreeSet<&Path> = changes.iter().filter_map(|it| it.parent()).collect();
-            let ignored =
-                || SCRATCH.into_iter().chain(own.mounts.iter().map(|it| &*it.destination));
-            let is_ignored = |path: &Path| ignored().any(|it| path.starts_with(it));
-            for path in changes.difference(&parents).filter(|path| !is_ignored(path)) {
-                let start = PathBuf::from_iter(path.iter().take(4));
-                unsaved.insert(format!("{}:{}", own.service(), start.display()));
             }
         }
         let notices = [
@@ -148,11 +125,6 @@ impl Source {
                 "the grain gets its own copy of these paths, which other containers mount",
                 "to keep sharing one, see docs/volumes.md#compose-files",
             ),
-            (
-                unsaved,
-                "these files are outside of volumes, and are not imported",
-                "if they are data, copy them into a volume with `docker cp`",
-            ),
         ];
         let remark = |(items, message, hint): (BTreeSet<String>, &str, &str)| {
             let more = if items.len() > NAMED_MAX { ", and more" } else { "" };
@@ -162,7 +134,7 @@ impl Source {
             );
             Remark::about(self.name.clone(), message, hint)
         };
-        Ok(notices.into_iter().filter(|it| !it.0.is_empty()).map(remark).collect())
+        notices.into_iter().filter(|it| !it.0.is_empty()).map(remark).collect()
     }
 
     pub(super) fn present(&self) -> Result<Vec<Container>> {
