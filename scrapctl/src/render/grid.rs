@@ -226,8 +226,14 @@ impl Grid {
     }
 }
 
+/// Returns a field of CSV. A text that a spreadsheet would read as a formula gets a leading `'`.
 fn quote(field: &str) -> String {
-    if field.contains([',', '"', '\n', '\r']) {
+    let is_number = |digits: &str| digits.chars().all(|it| it.is_ascii_digit() || it == '.');
+    let is_formula = field.trim_start().starts_with(['=', '+', '-', '@'])
+        && !field.strip_prefix('-').is_some_and(is_number);
+    let field = if is_formula { &format!("'{field}") } else { field };
+    // Some spreadsheets also split a line at `;` and at tabs.
+    if field.contains([',', ';', '\t', '"', '\n', '\r']) {
         format!("\"{}\"", field.replace('"', "\"\""))
     } else {
         field.to_owned()
@@ -322,6 +328,20 @@ mod tests {
             csv,
             "name,lag_ms,note\nblog,,a\x1b[2Jb\nmail,9000,\"says \"\"hi\"\", twice\"\nxmpp,120000,\n"
         );
+    }
+
+    #[test]
+    fn csv_field_is_never_a_formula() {
+        for (field, expected) in [
+            ("=1+2", "'=1+2"),
+            (" +A1", "' +A1"),
+            ("-1+A1", "'-1+A1"),
+            ("@SUM(1,2)", "\"'@SUM(1,2)\""),
+            ("a;=1", "\"a;=1\""),
+            ("-1.5", "-1.5"),
+        ] {
+            assert_eq!(quote(field), expected);
+        }
     }
 
     #[test]
