@@ -20,6 +20,18 @@ impl InvalidText {
     }
 }
 
+/// Returns a text as one word of a shell, for the commands in hints. A plain word stays as it is.
+#[must_use]
+pub fn shell_word(text: impl std::fmt::Display) -> String {
+    let word = text.to_string();
+    let is_plain = |it: char| it.is_alphanumeric() || "/._-+:,=@%".contains(it);
+    // zsh expands a leading `=`.
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
+        return word;
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
 /// Implements serde with `Display` and `FromStr`.
 macro_rules! serde_as_text {
     ($name:ident) => {
@@ -69,3 +81,22 @@ macro_rules! as_text {
     };
 }
 pub(crate) use as_text;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shell_word_quotes_all_but_plain_words() {
+        for (text, expected) in [
+            ("web@1:/srv/ä.txt", "web@1:/srv/ä.txt"),
+            ("a;echo b", "'a;echo b'"),
+            ("$(a)`b`*", "'$(a)`b`*'"),
+            ("it's", r"'it'\''s'"),
+            ("~a", "'~a'"),
+            ("", "''"),
+        ] {
+            assert_eq!(shell_word(text), expected);
+        }
+    }
+}

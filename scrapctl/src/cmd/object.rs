@@ -8,6 +8,7 @@ use scrap_schema::id::Name;
 use scrap_schema::kind::{Grains, Kind, Noun};
 use scrap_schema::manifest::Manifest;
 use scrap_schema::manifest::schema::{self, Explanation};
+use scrap_schema::text::shell_word;
 use serde::Serialize;
 
 use super::kinds::Object;
@@ -93,7 +94,7 @@ async fn edit_kind<K: Object>(ctx: &Ctx, name: &Name) -> Result<()> {
         drop(std::fs::remove_file(&file));
     } else {
         // Keep the work of the user.
-        let file = file.display();
+        let file = shell_word(file.display());
         ctx.print
             .err(&format!("your text is kept in {file}; apply it with: scrapctl apply -f {file}"));
     }

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use scrap_schema::api::TemplateView;
 use scrap_schema::id::Name;
+use scrap_schema::text::shell_word;
 
 use super::{Ctx, template};
 use crate::cli::TemplateImportArgs;
@@ -35,7 +36,7 @@ pub(super) async fn offer(ctx: &Ctx, name: &Name) -> Result<()> {
     if !all.is_ok_and(|all| all.iter().all(|it| it.metadata.name != *name)) {
         return Ok(());
     }
-    let line = format!("{} {}", program.display(), arguments.join(" "));
+    let line = format!("{} {}", shell_word(program.display()), arguments.join(" "));
     let line = line.trim_end();
     if !agrees(ctx, &format!("There is no template {name}. Build it now with `{line}`? [y/N] ")) {
         ctx.print.note(&format!(

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::Context as _;
+use scrap_schema::text::shell_word;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
@@ -73,16 +74,7 @@ pub(crate) fn display_path(path: &Path) -> String {
     let here = std::env::current_dir().ok();
     let below = here.and_then(|here| path.strip_prefix(here).ok());
     let path = below.map_or_else(|| path.to_owned(), |below| Path::new(".").join(below));
-    shell_quote(&path.to_string_lossy())
-}
-
-/// Quotes a word for a shell if it contains special characters.
-pub(crate) fn shell_quote(word: &str) -> String {
-    let plain = |character: char| character.is_alphanumeric() || "/._-+:,=@%".contains(character);
-    if word.chars().all(plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    shell_word(path.display())
 }
 
 /// Returns a program of SCRAP as the user can type it.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use rustix::process::Signal;
 use scrap_schema::id::Name;
+use scrap_schema::text::shell_word;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -260,7 +261,7 @@ pub(super) fn print_next_steps(layout: &Layout) {
 /// node or a context of another cluster.
 fn next_steps(layout: &Layout) -> String {
     let (ctl, demo) = (programs::typed_program("scrapctl"), layout.command());
-    let servers = programs::shell_quote(&layout.servers());
+    let servers = shell_word(layout.servers());
     format!(
         "Three nodes are running. Commands to try:\n  \
          export SCRAP_SERVER={servers}\n  \

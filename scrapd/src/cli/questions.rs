@@ -14,6 +14,7 @@ use scrap_host::os::terminal;
 use scrap_host::storage::zfs::{EncryptedRoot, RootState};
 use scrap_schema::api::InvitationView;
 use scrap_schema::node::NodeRole;
+use scrap_schema::text::shell_word;
 
 use super::args::{FirstAddresses, Init, Join, MachineOptions, StepOptions};
 use super::layout::Layout;
@@ -54,7 +55,7 @@ pub(super) fn print_ask_hint(args: &Init, data_dir: &Path) {
         print_line(format!(
             "nothing was asked, because this command was not typed into a shell. To choose a disk, do not start the node, but run:\n  \
              rm -r {DEFAULT_PATH} {} && scrapd init --ask",
-            data_dir.display()
+            shell_word(data_dir.display())
         ));
     }
 }

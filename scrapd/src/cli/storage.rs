@@ -4,6 +4,7 @@ use scrap_host::os::disks::{self, Disk};
 use scrap_host::os::sys::advice::ENABLE_ZFS;
 use scrap_host::os::sys::paths::DISKS;
 use scrap_host::storage::zfs;
+use scrap_schema::text::shell_word;
 
 use super::args::MachineOptions;
 use super::layout::Layout;
@@ -102,7 +103,7 @@ async fn empty_disk(path: &std::path::Path) -> anyhow::Result<Disk> {
         usage(format!("cannot use `{}`: {error}", path.display()), "`lsblk -p` lists the disks")
     })?;
     let Some(obstacle) = disk.obstacle() else { return Ok(disk) };
-    let path = disk.path.display();
+    let path = shell_word(disk.path.display());
     let way = match disk.is_random {
         true => format!(
             "If you are sure that it has no encrypted files, `dd if=/dev/zero of={path} bs=1M count=1`"

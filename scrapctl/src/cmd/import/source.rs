@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use scrap_compose::docker::{Container, built_images, describe};
 use scrap_compose::{Project, Remark, export};
 use scrap_schema::id::Name;
+use scrap_schema::text::shell_word;
 
 use super::{docker, journal};
 use crate::cmd::compose::{Folder, LocalProject};
@@ -155,9 +156,7 @@ impl Source {
         if own_name.as_ref() != Some(grain) {
             text += &format!(", write COMPOSE_PROJECT_NAME={grain} into `.env`");
         }
-        let options = files
-            .iter()
-            .map(|it| format!(" -f '{}'", it.display().to_string().replace('\'', r"'\''")));
+        let options = files.iter().map(|it| format!(" -f {}", shell_word(it.display())));
         format!("{text}: scrapctl apply{}", String::from_iter(options))
     }
 

@@ -9,6 +9,7 @@ use rustix::io::Errno;
 use scrap_host_os::processes::{ContainerScope, Process};
 use scrap_schema::api::LayerUsage;
 use scrap_schema::id::GrainId;
+use scrap_schema::text::shell_word;
 use scrap_schema::unit::Span;
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +50,7 @@ fn is_traversable(path: &Path) -> CauseResult<()> {
         let message = || format!("cannot read the mode of {}", folder.display());
         let mode = fs::metadata(folder).map_err(|error| io_cause(message(), error))?.mode();
         if mode & 0o001 == 0 {
-            let folder = folder.display();
+            let folder = shell_word(folder.display());
             return Err(RuntimeCause::NotReady {
                 what: format!("the root user of the grain cannot access {folder}"),
                 hint: format!("run `chmod o+x {folder}`, which does not let other users list it"),

@@ -1,6 +1,7 @@
 //! Errors of dataset operations: a cause that callers match on, with a message for the operator.
 
 use scrap_schema::snapshot::Guid;
+use scrap_schema::text::shell_word;
 use scrap_schema::unit::Bytes;
 use thiserror::Error;
 
@@ -142,7 +143,8 @@ pub enum Cause {
     PoolUnavailable,
     /// The storage is encrypted and its key is not loaded, for example after a reboot. The data is complete.
     #[error(
-        "the encryption key of {dataset} is not loaded: run `zfs load-key {key_of}` on this node, or `scrapd unlock` if SCRAP has encrypted it"
+        "the encryption key of {dataset} is not loaded: run `zfs load-key {}` on this node, or `scrapd unlock` if SCRAP has encrypted it",
+        shell_word(key_of)
     )]
     KeyNotLoaded {
         /// The dataset that cannot be used.

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use scrap_schema::text::shell_word;
+
 use super::role::{STANDBY_PROPERTIES, pairs};
 use super::{Result, ZfsBackend, lock};
 use crate::datasets::Cause;
@@ -18,6 +20,7 @@ impl KeptDatasets {
     pub(super) fn problem(&self) -> Option<String> {
         let kept = lock(&self.0);
         let (dataset, reason) = kept.first_key_value()?;
+        let dataset = shell_word(dataset);
         let more = match kept.len() {
             1 => String::new(),
             count => format!(" (the same applies to {} more)", count - 1),

@@ -8,6 +8,7 @@
 //! between them the copy counts as changed, so it is rolled back.
 
 use scrap_schema::snapshot::Guid;
+use scrap_schema::text::shell_word;
 
 use super::ZfsBackend;
 use super::dataset::ZfsDataset;
@@ -31,7 +32,11 @@ fn explain(found: Option<&ZfsDataset>, stream: &ReceivedStream, cause: Cause, ro
         (Cause::Diverged { .. }, Some((found, snapshot))) if found.newest_guid() == stream.from => {
             let id = found.name.rsplit('/').next().unwrap_or_default();
             // The new place is below the root, because a dataset cannot leave the one whose encryption key it uses.
-            let command = format!("zfs rename {} {root}/changed-{id}", found.name);
+            let command = format!(
+                "zfs rename {} {}",
+                shell_word(&found.name),
+                shell_word(format_args!("{root}/changed-{id}"))
+            );
             Cause::ChangedCopy { snapshot, command }
         }
         (Cause::Diverged { .. }, _) => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot, SnapshotName};
+use scrap_schema::text::shell_word;
 use scrap_schema::time::Timestamp;
 use scrap_zfs::ZfsRequest;
 
@@ -256,7 +257,7 @@ impl ZfsBackend {
             if self.tools.get("userrefs", &snap.full).await? != "0" {
                 let what = format!(
                     "snapshot {0} has a `zfs hold` that SCRAP did not create: find its tag with `zfs holds {0}`, and run `zfs release TAG {0}`",
-                    snap.full
+                    shell_word(&snap.full)
                 );
                 return Err(Cause::Held(what));
             }

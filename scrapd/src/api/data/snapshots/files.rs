@@ -11,6 +11,7 @@ use scrap_schema::api::{FileView, FolderView};
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::{Guid, Purpose, Snapshot};
+use scrap_schema::text::shell_word;
 use tokio::sync::mpsc;
 
 use super::not_chosen;
@@ -57,7 +58,8 @@ pub(crate) async fn files(api: Api, Named(name): Named, request: Request) -> Rou
     let Some(listed) = list.await.map_err(|error| read_error(error, &wanted))? else {
         let (name, path) = (&wanted.name, short(path));
         let detail = format!("`{path}` is not a folder");
-        let hint = format!("to copy the file: `scrapctl pull {name}@{guid}:{path} FILE`");
+        let file = shell_word(format_args!("{name}@{guid}:{}", wanted.path));
+        let hint = format!("to copy the file: `scrapctl pull {file} FILE`");
         return Err(ApiError::invalid("/query/path", &detail).hint(hint).into());
     };
     Ok(api.json(folder_view(*guid, listed)))
@@ -131,7 +133,7 @@ async fn locate(api: &Api, name: &str, request: Request) -> RoutedResult<Wanted>
     let Some(text) = query.text("snapshot").map(str::to_owned) else {
         let detail = "the query parameter `snapshot` is missing";
         return Err(ApiError::invalid("/query/snapshot", detail)
-            .hint(format!("`scrapctl snapshots {}` lists the snapshots", short(name)))
+            .hint(format!("`scrapctl snapshots {}` lists the snapshots", shell_word(short(name))))
             .into());
     };
     let path = query.path().to_owned();

@@ -12,6 +12,7 @@ use scrap_schema::api::MissingFiles;
 use scrap_schema::id::GrainId;
 use scrap_schema::problem::Code;
 use scrap_schema::spec::Workload;
+use scrap_schema::text::shell_word;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
 use tokio::task::JoinHandle;
@@ -130,15 +131,14 @@ impl CopyProgram {
     fn missing_folder_hint(&self) -> String {
         let Self { name, path, on_host, .. } = self;
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
-        let is_plain = folder.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it));
-        let folder = if is_plain { folder } else { "/FOLDER" };
         // `exec` begins in the data directory of an ordinary program.
         let (root, note) = match on_host {
             true => (".", "`/` is the data directory of the grain; "),
             false => ("", ""),
         };
+        let folder = shell_word(format_args!("{root}{folder}"));
         format!(
-            "{note}push a whole folder, or create the missing one while the grain runs: `scrapctl exec {name} -- mkdir -p {root}{folder}`"
+            "{note}push a whole folder, or create the missing one while the grain runs: `scrapctl exec {name} -- mkdir -p {folder}`"
         )
     }
 
