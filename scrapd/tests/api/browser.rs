@@ -125,6 +125,31 @@ async fn link_ends_with_the_token_that_has_created_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn link_ends_with_the_removal_of_its_family_member() {
+    let lab = Lab::one().await;
+    lab.grain("web").await;
+    let give = async |owner: Value| {
+        let patch = json!({"metadata": {"labels": {"owner": owner}}}).to_string();
+        lab.send("PATCH", "/v1/grains/web?force=true", &[crate::lab::JSON], &patch).await.ok(200);
+    };
+    let link = async |owner: &str| {
+        let body = json!({"role": "owner", "grains": {"owner": owner}}).to_string();
+        json!({"code": lab.post("/v1/session/links", &body).await.ok(201).json()["code"]})
+    };
+    give(json!("ana")).await;
+    token(&lab, "bens-phone", "owner", json!({"owner": "ben"})).await;
+    let (ana, ben, new) = (link("ana").await, link("ben").await, link("new").await);
+    give(Value::Null).await;
+    lab.send("DELETE", "/v1/tokens/bens-phone", &[], "").await.ok(204);
+    // Another person can get the name.
+    give(json!("ana")).await;
+    for code in [ana, ben] {
+        assert_eq!(sign_in(&lab.nodes[0], code).await, Err(401));
+    }
+    sign_in(&lab.nodes[0], new).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn hint_for_a_new_link_names_the_role() {
     let lab = Lab::one().await;
     for body in [json!({}), json!({"code": "unknown"})] {

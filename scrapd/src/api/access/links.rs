@@ -1,12 +1,14 @@
 //! The one-time links that were not opened yet. Only the memory of the leader contains them. So a link works at most
-//! once, and ends if the leader changes.
+//! once, and ends if the leader changes. The link of a family member also ends with the removal of this member.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::os::sync::lock;
-use scrap_schema::access::Grant;
+use scrap_schema::access::{Grant, Role};
+use scrap_schema::spec::has_all;
 use scrap_schema::time::{BootTime, Timestamp};
 
 use super::principal::Principal;
@@ -28,6 +30,18 @@ pub(crate) struct Link {
     /// The admin who has created it.
     pub(crate) creator: Principal,
     pub(crate) ends: BootTime,
+    /// Whether it is for a family member who exists, by [`is_for_member`].
+    pub(crate) has_member: bool,
+}
+
+/// Returns whether a grant is for an owner who has a grain or a token. The dashboard lists these as family members.
+pub(crate) fn is_for_member(cluster: &Cluster, grant: &Grant) -> bool {
+    let mut grains =
+        cluster.grains.values().filter(|it| it.trashed_until.is_none() && !it.is_volume());
+    let mut grants = cluster.tokens.values().map(|it| &it.grant);
+    grant.role == Role::Owner
+        && (grains.any(|it| has_all(&it.labels, &grant.grains))
+            || grants.any(|it| it.role == Role::Owner && it.grains == grant.grains))
 }
 
 impl Links {
@@ -39,6 +53,17 @@ impl Links {
     /// Removes and returns a link.
     pub(crate) fn take(&self, code: &str) -> Option<Link> {
         self.with(|links| links.remove(&key_of(code)))
+    }
+
+    /// Removes the links of the family members that a change has removed.
+    pub(crate) fn follow(&self, cluster: &Cluster) {
+        self.with(|links| {
+            links.retain(|_, link| {
+                let had_member =
+                    std::mem::replace(&mut link.has_member, is_for_member(cluster, &link.grant));
+                link.has_member || !had_member
+            });
+        });
     }
 
     fn with<R>(&self, f: impl FnOnce(&mut BTreeMap<[u8; 32], Link>) -> R) -> R {

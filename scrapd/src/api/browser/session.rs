@@ -17,7 +17,7 @@ use scrap_schema::unit::Span;
 use scrap_wire::dashboard::ROOT;
 
 use super::{cookie, passkeys};
-use crate::api::access::links::{LINKS_MAX, Link};
+use crate::api::access::links::{LINKS_MAX, Link, is_for_member};
 use crate::api::access::principal::{Principal, PrincipalSource};
 use crate::api::access::{authentication, tokens};
 use crate::api::request::error::{ApiError, ApiResult};
@@ -139,7 +139,7 @@ fn open_link(
         api.read(|cluster| authentication::access_expiry(cluster, &link.creator)).is_some()
     };
     let Some(Link { grant, device, passkeys_until, creator, .. }) = link.filter(is_granted) else {
-        let detail = "this link is not valid: it was opened already, is older than 10 minutes, or the leader has changed";
+        let detail = "this link is not valid: it was opened already, its access was removed, it is older than 10 minutes, or the leader has changed";
         return Err(ApiError::new(Code::Unauthenticated, detail)
             .hint("create a new one: `scrapctl ui --link --role admin`, or `scrapctl ui --link --owner NAME`"));
     };
@@ -204,7 +204,8 @@ pub(crate) async fn create_link(api: Api, request: ApiRequest) -> ApiResult {
     let code: String = blake3::Hash::from(random.expose()).to_hex().chars().take(32).collect();
     let passkeys_until = clock::wall() + expires.unwrap_or(tokens::LONGEST);
     let (creator, ends) = (request.principal, clock::boot_time() + LINK_LIFETIME);
-    let link = Link { grant, device, passkeys_until, creator, ends };
+    let has_member = api.read(|cluster| is_for_member(cluster, &grant));
+    let link = Link { grant, device, passkeys_until, creator, ends, has_member };
     if !api.links.add(&code, link) {
         return Err(ApiError::new(
             Code::TooManyRequests,

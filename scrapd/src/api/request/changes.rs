@@ -119,6 +119,7 @@ impl Api {
         }
         // After the limit, a read may return the previous state. The change itself is committed.
         self.daemon.consensus.wait_applied(committed.index, APPLY_LIMIT).await;
+        self.read(|cluster| self.links.follow(cluster));
         Ok(committed.outcome.map_err(|refusal| request.principal.redact(refusal)))
     }
 
