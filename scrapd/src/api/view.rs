@@ -4,6 +4,7 @@
 mod blocked;
 mod cluster;
 mod grain;
+mod hidden;
 mod node;
 mod operation;
 mod place;
@@ -12,6 +13,7 @@ mod records;
 
 pub(crate) use cluster::cluster;
 pub(crate) use grain::{grain, grain_manifest};
+pub(crate) use hidden::{HIDDEN, has_hidden_values, hide_values};
 pub(crate) use node::node;
 pub(crate) use operation::operation;
 pub(crate) use place::{candidates, placement};

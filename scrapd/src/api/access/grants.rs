@@ -8,12 +8,13 @@ use scrap_schema::spec::GrainSpec;
 
 use super::principal::Principal;
 use crate::api::request::error::{ApiError, ApiResult};
+use crate::api::view;
 
 /// Checks the specs in a command.
 ///
 /// # Errors
 /// If one adds a device, a directory, a dataset or a name of the dashboard and the client is no admin, or a volume that
-/// the client may not see.
+/// the client may not see. Also if it lacks the values that are hidden from viewers.
 pub(crate) fn check_grants(
     cluster: &Cluster,
     principal: &Principal,
@@ -50,6 +51,11 @@ fn check(
     wanted: &GrainSpec,
     has: Option<&GrainSpec>,
 ) -> ApiResult<()> {
+    if view::has_hidden_values(wanted) {
+        let detail = format!("the manifest has `{}` in place of a value", view::HIDDEN);
+        let hint = "get it again as an operator: scrapctl get grain GRAIN --bare";
+        return Err(ApiError::invalid("/spec", &detail).hint(hint));
+    }
     let present = || has.into_iter().flat_map(|it| &it.program().volumes);
     let new = wanted.program().volumes.iter().filter(|it| {
         !present().any(|old| {

@@ -61,7 +61,7 @@ const STOP_WAIT: Duration = Duration::from_secs(30);
 pub(crate) async fn list(api: Api, principal: Principal, head: Head) -> ApiResult {
     api.with_view_input(|input| {
         let grains = select(input.cluster, &principal, &head, false)?;
-        Ok(json_response(input.cluster.index, Views { input, grains }))
+        Ok(json_response(input.cluster.index, Views { input, grains, principal: &principal }))
     })
 }
 
@@ -91,12 +91,21 @@ pub(crate) fn select<'a>(
 struct Views<'a> {
     input: &'a view::ViewInput<'a>,
     grains: Vec<&'a Grain>,
+    principal: &'a Principal,
 }
 
 impl serde::Serialize for Views<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.grains.iter().map(|grain| view::grain(self.input, grain)))
+        serializer
+            .collect_seq(self.grains.iter().map(|it| view_for(self.principal, self.input, it)))
     }
+}
+
+/// Returns what a client may see of a grain.
+fn view_for(principal: &Principal, input: &view::ViewInput<'_>, grain: &Grain) -> GrainView {
+    let mut view = view::grain(input, grain);
+    view::hide_values(&mut view.spec, principal.role);
+    view
 }
 
 /// Creates a grain.
@@ -127,16 +136,16 @@ pub(crate) async fn create_of_kind(api: &Api, request: &OperationRequest, kind: 
 /// Returns a grain by name or id.
 #[utoipa::path(get, path = "/v1/grains/{name}", tag = "grains",
     responses((status = 200, description = "The grain; its ETag is its modify index", body = GrainView)))]
-pub(crate) async fn get(api: Api, Named(name): Named, head: Head) -> ApiResult {
+pub(crate) async fn get(
+    api: Api,
+    principal: Principal,
+    Named(name): Named,
+    head: Head,
+) -> ApiResult {
     head.query(&["stale"])?;
-    show(&api, |cluster| find_grain(cluster, &name))
-}
-
-/// Returns a response with one grain.
-fn show(api: &Api, find: impl FnOnce(&Cluster) -> ApiResult<&Grain>) -> ApiResult {
     api.respond_with_etag(|input| {
-        let grain = find(input.cluster)?;
-        Ok((grain.modified, view::grain(input, grain)))
+        let grain = find_grain(input.cluster, &name)?;
+        Ok((grain.modified, view_for(&principal, input, grain)))
     })
 }
 
@@ -204,7 +213,11 @@ async fn update(
 
 /// Returns a response with the grain that the request has changed.
 pub(crate) fn show_id(api: &Api, id: GrainId) -> ApiResult {
-    show(api, |cluster| cluster.grains.get(&id).ok_or_else(|| ApiError::not_found("grain", id)))
+    api.respond_with_etag(|input| {
+        let grain =
+            input.cluster.grains.get(&id).ok_or_else(|| ApiError::not_found("grain", id))?;
+        Ok((grain.modified, view::grain(input, grain)))
+    })
 }
 
 /// Applies a patch to the manifest of a grain, and validates the result like every other manifest.

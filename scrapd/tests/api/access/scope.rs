@@ -112,3 +112,36 @@ async fn scoped_token_cannot_add_images() {
     let (status, output) = send_request(&lab.nodes[0], request).await;
     assert!(status == 403 && output.contains("may not add images"), "{status} {output}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn viewers_and_monitoring_read_no_value_of_a_spec() {
+    let lab = Lab::one().await;
+    let words = json!(["run", "hush"]);
+    let service = json!({"image": "web:1", "digest": format!("sha256:{}", "0".repeat(64)), "user": "hush",
+        "env": {"A": "hush"}, "entrypoint": words, "command": words, "health": {"command": words}});
+    let spec = json!({"app": {"architecture": "x86_64", "services": {"web": service}}, "env": {"B": "hush"},
+        "health": {"exec": {"command": words}}, "backup": {"preSnapshot": {"command": words}},
+        "resources": {"cpu": 1, "memory": "1GiB", "disk": "1GiB"}});
+    let manifest = |spec: &serde_json::Value| {
+        json!({"apiVersion": "scrap/v1", "kind": "Grain", "metadata": {"name": "web"}, "spec": spec}).to_string()
+    };
+    let work = lab.post("/v1/grains", &manifest(&spec)).await.ok(202).json();
+    let work = work["id"].as_str().unwrap();
+    lab.finish(work.parse().unwrap()).await;
+    let replace =
+        async |text: &str| lab.send("PUT", "/v1/grains/web?force=true", &[lab::JSON], text).await;
+    replace(&manifest(&spec).replace("hush", "hush2")).await.ok(200);
+    for role in ["integration", "viewer"] {
+        let bearer = token(&lab, role, role, json!({})).await;
+        let read =
+            async |path: &str| send_as_client(&lab.nodes[0], "GET", path, Some(&bearer)).await.1;
+        for (_, path) in operations().into_iter().filter(|(method, _)| method == "GET") {
+            let text = read(&path.replace("{name}", "web").replace("{id}", work)).await;
+            assert!(!text.contains("hush"), "{role} reads {path}: {text}");
+        }
+        let seen: serde_json::Value = serde_json::from_str(&read("/v1/grains/web").await).unwrap();
+        let refusal = replace(&manifest(&seen["spec"])).await.ok(400).json().to_string();
+        assert!(refusal.contains("hidden from viewers"), "{refusal}");
+    }
+    assert!(lab.get("/v1/grains/web").await.ok(200).json().to_string().contains("hush"));
+}
