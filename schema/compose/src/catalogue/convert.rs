@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::variables::Variables;
 use super::{Context, MAIN_FILE, NewProjectView, check, text};
+use crate::dotenv::is_variable_name;
 use crate::load::join;
 
 pub(super) const OVERRIDE_FILE: &str = "compose.override.yaml";
@@ -41,7 +42,13 @@ pub(super) fn convert(
     let mut variables =
         Variables::new(&template["variables"], name.as_str(), domain.unwrap_or(HOME_DOMAIN));
     let routes = routes(&config["domains"], &mut variables)?;
-    let env = env_file(&config["env"], &mut variables)?.replace("../files", "./files");
+    let mut env = env_file(&config["env"], &mut variables)?.replace("../files", "./files");
+    // Dokploy sets this variable for each project.
+    if ["$APP_NAME", "${APP_NAME"].iter().any(|it| compose.contains(it))
+        && !env.lines().any(|line| line.starts_with("APP_NAME="))
+    {
+        env.insert_str(0, &format!("APP_NAME={name}\n"));
+    }
     let mut files = bound_files(&config["mounts"], &mut variables)?;
     files.insert(".env".to_owned(), env.clone());
     files.insert(MAIN_FILE.to_owned(), compose.replace("../files", "./files"));
@@ -131,17 +138,33 @@ fn env_file(env: &Value, variables: &mut Variables) -> Result<String, String> {
     let mut lines = Vec::new();
     for item in items(env)? {
         for (key, value) in item.as_object().into_iter().flatten() {
-            let value = variables.expand(value, 0)?;
-            let value = if value.contains('\n') { json!(value).to_string() } else { value };
-            lines.push(format!("{key}={value}\n"));
+            if !is_variable_name(key) {
+                return Err(format!("`{}` is not a name for a variable", key.escape_debug()));
+            }
+            lines.push(one_line(&format!("{key}={}", variables.expand(value, 0)?)));
         }
-        if item.is_string() {
-            lines.push(variables.expand(item, 0)? + "\n");
+        for line in item.as_str().into_iter().flat_map(|it| it.split('\n')) {
+            lines.push(one_line(&variables.expand(&line.trim_end_matches('\r').into(), 0)?));
         }
     }
     // A table has no order, and a line can refer only to earlier ones.
     lines.sort_by_key(|line| env.is_object() && line.contains("${"));
     Ok(lines.concat())
+}
+
+/// Returns a line of `.env` in which the line breaks of a value start no further line.
+fn one_line(line: &str) -> String {
+    let breaks = ['\n', '\r'];
+    let assignment = line
+        .split_once('=')
+        .filter(|it| is_variable_name(it.0.trim_start_matches("export ").trim()));
+    let Some((name, value)) =
+        assignment.filter(|it| it.1.contains(breaks) && !it.0.contains(breaks))
+    else {
+        return line.replace(breaks, " ") + "\n";
+    };
+    let quoted = ['"', '\''].iter().find_map(|it| value.strip_prefix(*it)?.strip_suffix(*it));
+    format!("{name}={}\n", json!(quoted.unwrap_or(value)))
 }
 
 fn bound_files(

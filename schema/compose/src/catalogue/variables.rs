@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde_json::{Map, Value};
 
+use crate::values::is_among;
 use crate::yaml::{TOO_LARGE, spend};
 
 const DEPTH_MAX: usize = 16;
@@ -13,6 +14,8 @@ const LENGTH_MAX: usize = 1024;
 /// The sizes of the alphabets divide 256, so all their characters are equally likely. None needs quotes.
 const PASSWORD: &str = "abcdefghijkmnpqrstuvwxyz23456789";
 const HEX: &str = "0123456789abcdef";
+/// Top-level domains that applications reject in email addresses.
+const SPECIAL_DOMAINS: &str = "arpa invalid local localhost onion test";
 
 #[derive(Default)]
 pub(super) struct Variables {
@@ -63,7 +66,13 @@ impl Variables {
         Ok(Some(match (self.values.get(name), name) {
             (Some(value), _) => value.clone(),
             (None, "domain") => self.host(),
-            (None, "email") => format!("admin@{}", self.domain),
+            (None, "email") => match self.domain.rsplit_once('.') {
+                Some((_, top)) if !is_among(top, SPECIAL_DOMAINS) => {
+                    format!("admin@{}", self.domain)
+                }
+                _ => "admin@example.com".to_owned(),
+            },
+            (None, "APP_NAME") => self.name.clone(),
             (None, "username") => format!("user{}", random(HEX, 4)?),
             (None, "randomPort") => format!("2{}", random("01234567", 4)?),
             (None, _) => {

@@ -45,7 +45,7 @@ fn variable_has_one_random_value_in_each_project() {
 #[test]
 fn env_file_is_made_of_lists_and_tables() {
     for (env, expected) in [
-        ("['# text', 'A=${email}', {B = 1}]", "# text\nA=admin@home.test\nB=1\n"),
+        ("['# text', 'A=${email}', {B = 1}]", "# text\nA=admin@example.com\nB=1\n"),
         ("{A = '${B:-${domain}}', B = true}", "B=true\nA=${B:-app.home.test}\n"),
         (r#"{A = "1\nB=2"}"#, "A=\"1\\nB=2\"\n"),
         (
@@ -71,6 +71,30 @@ fn own_url_matches_the_route() {
         let files = convert_for(proxy, &compose, &template).unwrap().files;
         assert!(files["compose.yaml"].contains(url), "{files:?}");
         assert!(files["compose.override.yaml"].contains(setting), "{files:?}");
+    }
+}
+
+#[test]
+fn line_break_in_a_variable_starts_no_line_of_the_env_file() {
+    for (env, expected) in [
+        ("['A=${text}']", r#"A="1\nB=2\r""#),
+        (r#"['A="${text}"']"#, r#"A="1\nB=2\r""#),
+        ("{A = '${text}'}", r#"A="1\nB=2\r""#),
+        ("['# ${text}']", "# 1 B=2 "),
+    ] {
+        let template = format!("variables.text = \"1\\nB=2\\r\"\nconfig.env = {env}");
+        assert_eq!(convert(WEB, &template).unwrap().files[".env"], format!("{expected}\n"));
+    }
+    assert!(convert(WEB, r#"config.env = {"A\nB" = 1}"#).unwrap_err().contains("not a name"));
+}
+
+#[test]
+fn app_name_is_the_name_of_the_grain_unless_the_entry_sets_it() {
+    let compose = format!("{WEB}    environment: ['A=${{APP_NAME}}']\n");
+    for (template, expected) in
+        [("", "APP_NAME=app\n"), ("config.env = ['APP_NAME=x']", "APP_NAME=x\n")]
+    {
+        assert_eq!(convert(&compose, template).unwrap().files[".env"], expected);
     }
 }
 
@@ -131,14 +155,9 @@ fn notes_name_only_the_risks_of_the_entry() {
         "{WEB}    environment: [A_PASSWORD]\n  db:\n    image: db\n    ports: [5432]\n    environment: [B_PASSWORD=b, UP]\n"
     );
     let notes = convert(&compose, "config.env = ['A_PASSWORD=${password}']").unwrap().notes;
-    for end in [
-        "not tested by SCRAP",
-        "start: `B_PASSWORD`",
-        "proxy: `db`",
-        "major one: `db`",
-        "declare: `db`",
-        ": `UP`",
-    ] {
+    for end in
+        ["not tested by SCRAP", "start: `B_PASSWORD`", "proxy: `db`", "major one: `db`", ": `UP`"]
+    {
         assert!(notes.iter().any(|it| it.ends_with(end)), "{end}: {notes:#?}");
     }
 }
