@@ -11,12 +11,16 @@ use scrap_schema::strict::Validate as _;
 use serde_json::{Map, Value as Json, json};
 
 use crate::Reader;
+use crate::values::is_among;
 use crate::yaml::{Node, Value};
 
 const KEYS: &str = "host port public scheme tls auth authPath proxyProtocol";
 /// Middlewares that keep no client out, so a service is safe without them.
-const HARMLESS: [&str; 4] = ["redirectscheme", "compress", "headers", "buffering"];
-const BY_HAND: &str = "add `x-scrap: {host: NAME, port: PORT}` to the service, with `auth` if a middleware was its login: docs/ingress.md#compose-files";
+const HARMLESS: &str = "redirectscheme compress headers buffering";
+/// The usual names of the entry points for all clients. Another one can listen only in a VPN, or require a login.
+const ENTRY_POINTS: &str = "web websecure web-secure http https";
+const BY_HAND: &str = "use `scrapctl forward GRAIN PORT`. If only a login service protected the name, add \
+    `x-scrap: {host: NAME, port: PORT, auth: LOGIN}` to the service: docs/ingress.md#a-login-in-front-of-a-service";
 
 /// The labels for Traefik, by their key in small letters.
 type Labels<'n> = BTreeMap<String, (String, &'n Node)>;
@@ -47,17 +51,75 @@ fn value<'a>(labels: &'a Labels, key: &str) -> Option<&'a str> {
     labels.get(&format!("traefik.{key}")).map(|(value, _)| value.trim())
 }
 
-/// Returns whether a router has only middlewares that these labels define as harmless.
+/// Returns the labels below a key, each with the rest of its key.
+fn below<'a>(labels: &'a Labels, key: &str) -> Vec<(&'a str, &'a str)> {
+    let start = format!("traefik.{key}.");
+    let all = labels.iter();
+    all.filter_map(|(key, (value, _))| Some((key.strip_prefix(&start)?, value.trim()))).collect()
+}
+
+/// Returns whether a router has only settings that are known to keep no client out.
 fn is_open(labels: &Labels, router: &str) -> bool {
-    let names = value(labels, &format!("http.routers.{router}.middlewares")).unwrap_or_default();
-    names.split(',').map(str::trim).filter(|name| !name.is_empty()).all(|name| {
-        let start = format!(
-            "traefik.http.middlewares.{}.",
-            name.trim_end_matches("@docker").to_lowercase()
-        );
-        let mut kinds = labels.keys().filter_map(|key| key.strip_prefix(&start)?.split('.').next());
-        kinds.next().is_some_and(|kind| HARMLESS.contains(&kind))
+    below(labels, &format!("http.routers.{router}")).into_iter().all(|(key, value)| {
+        let value = value.to_lowercase();
+        let mut names = value.split(',').map(str::trim).filter(|name| !name.is_empty());
+        match key {
+            "rule" | "rulesyntax" | "priority" | "tls" | "tls.certresolver" => true,
+            "entrypoints" => names.all(|name| is_among(name, ENTRY_POINTS)),
+            "middlewares" => names.all(|name| is_harmless(labels, name)),
+            "service" => !value.trim_end_matches("@docker").contains('@'),
+            _ => key.starts_with("tls.domains") || key.starts_with("observability."),
+        }
     })
+}
+
+/// Returns whether these labels define a middleware that keeps no client out.
+fn is_harmless(labels: &Labels, name: &str) -> bool {
+    let settings = below(labels, &format!("http.middlewares.{}", name.trim_end_matches("@docker")));
+    let is_harmless = |(key, _): &(&str, _)| match key.strip_prefix("headers.customrequestheaders.")
+    {
+        // It can replace a header by which the service identifies its user.
+        Some(header) => is_among(header, "x-forwarded-proto x-forwarded-ssl x-forwarded-port"),
+        None => key.split('.').next().is_some_and(|kind| is_among(kind, HARMLESS)),
+    };
+    !settings.is_empty() && settings.iter().all(is_harmless)
+}
+
+/// A router that is not understood, and so can protect the names that it matches.
+struct Guard {
+    /// Its rule in small letters.
+    rule: String,
+    /// Whether it can also protect names that its rule does not contain.
+    is_for_all: bool,
+}
+
+impl Guard {
+    /// Returns those among the labels of a service. With `has_more`, the service has labels that are not read.
+    fn all(labels: &Labels, has_more: bool) -> Vec<Self> {
+        let mut guards = Vec::new();
+        for (router, (rule, _)) in routers(labels) {
+            let (is_open, rule) = (!has_more && is_open(labels, router), rule.as_str());
+            if !is_open || simple_hosts(rule).is_none() {
+                guards.push(Self::new(rule, "host(", is_open));
+            }
+        }
+        // A router for TCP takes precedence. With `*`, it gets only the connections of its own entry point.
+        let of_tcp = below(labels, "tcp.routers").into_iter().filter(|it| it.0.ends_with(".rule"));
+        guards.extend(of_tcp.map(|(_, rule)| Self::new(rule, "hostsni(", false)));
+        guards
+    }
+
+    fn new(rule: &str, matcher: &str, is_open: bool) -> Self {
+        let rule = rule.to_lowercase();
+        let is_bound = |part: &str| {
+            part.trim_start_matches([' ', '(']).starts_with(matcher) && !part.contains("*.")
+        };
+        Self { is_for_all: !is_open && !rule.split("||").all(is_bound), rule }
+    }
+
+    fn matches(&self, host: &HostName) -> bool {
+        self.is_for_all || self.rule.split(['`', '"']).any(|it| it == host.as_str())
+    }
 }
 
 /// Returns a setting of the server behind a router.
@@ -81,22 +143,22 @@ impl Reader<'_> {
         let entries = self.entries(service, "labels").into_iter();
         let labels = entries.filter_map(|(key, node)| {
             let Value::Scalar(text) = &node.value else { return None };
-            key.starts_with("traefik.").then(|| (key.to_lowercase(), (text.plain(), node)))
+            // A variable that is not set here can have named a protection in Docker.
+            let value = text.plain() + if node.gap.is_some() { "?" } else { "" };
+            Some((key.to_lowercase(), (value, node))).filter(|it| it.0.starts_with("traefik."))
         });
         let labels: Labels = labels.collect();
-        if value(&labels, "enable") == Some("false") { Labels::new() } else { labels }
+        let is_enabled = |it: &str| is_among(&it.to_lowercase(), "true t 1");
+        if value(&labels, "enable").is_none_or(is_enabled) { labels } else { Labels::new() }
     }
 
     /// Adds the routes of all services. Their ports must be published already.
     pub(crate) fn routes(&mut self, services: &crate::project::Services) {
         let labels: Vec<Labels> = services.values().map(|it| self.traefik_labels(it)).collect();
-        let mut others = Vec::new();
-        for own in &labels {
-            let is_simple = |(name, (rule, _)): &(&str, &(String, _))| {
-                simple_hosts(rule).is_some() && is_open(own, name)
-            };
-            others.extend(routers(own).filter(|it| !is_simple(it)).map(|it| it.1.0.to_lowercase()));
-        }
+        let each = services.values().zip(&labels);
+        let guards: Vec<Guard> = each
+            .flat_map(|(node, own)| Guard::all(own, node.get("label_file").is_some()))
+            .collect();
         for ((name, node), labels) in services.iter().zip(&labels) {
             self.state.service = (*name).to_owned();
             let blocks = match node.get("x-scrap") {
@@ -106,7 +168,7 @@ impl Reader<'_> {
             let (named, options): (Vec<&Node>, Vec<_>) =
                 blocks.into_iter().partition(|it| it.get("host").is_some());
             let mut rules = match named.is_empty() {
-                true => self.labelled_rules(labels, &others),
+                true => self.labelled_rules(labels, &guards),
                 false => named.into_iter().map(|it| (self.rule(it), it)).collect(),
             };
             for block in options {
@@ -127,19 +189,17 @@ impl Reader<'_> {
         known.map(|(key, node)| (key.to_owned(), crate::project::json(node))).collect()
     }
 
-    /// Returns the rules for the labels of a service. `others` are the rules of all routers that are not understood.
+    /// Returns the rules for the labels of a service. `guards` are those of all services.
     fn labelled_rules<'n>(
         &mut self,
         labels: &Labels<'n>,
-        others: &[String],
+        guards: &[Guard],
     ) -> Vec<(Map<String, Json>, &'n Node)> {
         let mut rules: BTreeMap<HostName, (Map<String, Json>, &Node)> = BTreeMap::new();
         for (router, (rule, at)) in routers(labels) {
-            let is_affected = |host: &HostName| {
-                others.iter().any(|other| other.split(['`', '"']).any(|it| it == host.as_str()))
-            };
+            let is_affected = |host: &HostName| guards.iter().any(|it| it.matches(host));
             let Some(hosts) = simple_hosts(rule).filter(|all| !all.iter().any(is_affected)) else {
-                let message = "a name gets no route if its routers have a middleware, or more than `Host(…)` with a valid name. These are left out";
+                let message = "a name gets no route if a middleware, `tls.options`, an entry point, or more than `Host(…)` with a valid name may protect it. These are left out";
                 self.note_item(at, message, &rule.replace('`', ""), BY_HAND);
                 continue;
             };
@@ -157,7 +217,11 @@ impl Reader<'_> {
             .iter()
             .filter(|(key, _)| key.starts_with("traefik.tcp.") || key.starts_with("traefik.udp."));
         if let Some((_, (_, at))) = of_tcp.next() {
-            self.note(at, "labels for TCP and UDP have no effect", "publish the port in `ports`");
+            self.note(
+                at,
+                "labels for TCP and UDP have no effect",
+                "use `scrapctl forward GRAIN PORT`",
+            );
         }
         rules.into_values().collect()
     }
@@ -197,7 +261,7 @@ impl Reader<'_> {
             return fail(self, "the service has no network", "remove `network_mode`");
         };
         if is_label && !rule.public {
-            let hint = "for the internet, add `x-scrap: {public: true}` to the service";
+            let hint = "only if the internet reaches them in Docker, too, add `x-scrap: {public: true}` to the service";
             self.note_item(at, "these names answer only in the local network", host.as_str(), hint);
         }
         self.state.routes.push(Ingress { port: Some(port), ..rule });
