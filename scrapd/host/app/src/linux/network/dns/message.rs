@@ -59,8 +59,12 @@ impl Query {
         {
             return Some(self.response(0, &[(PTR, encode_name(host)?)]));
         }
-        let mut found = records.iter().filter(|(host, _)| *host == self.name).peekable();
-        found.peek()?;
+        // Names of projects can contain `_`, and Compose 1 joins the name of a container with it.
+        let dashed = self.name.replace('_', "-");
+        let exact = records.iter().find(|it| it.0 == self.name);
+        let (name, _) =
+            exact.or_else(|| records.iter().find(|it| it.0.replace('_', "-") == dashed))?;
+        let found = records.iter().filter(|(host, _)| host == name);
         let answers = found.map(|(_, address)| match address {
             IpAddr::V4(address) => (A, address.octets().to_vec()),
             IpAddr::V6(address) => (AAAA, address.octets().to_vec()),
@@ -141,6 +145,16 @@ mod tests {
             let Some((response, (count, end))) = response.zip(expected) else { continue };
             assert_eq!(response[..8], [0x12, 0x34, 0x81, 0x80, 0, 1, 0, count], "{name}");
             assert!(response.ends_with(end), "{name}: {response:?}");
+        }
+    }
+
+    #[test]
+    fn name_of_a_container_is_answered_with_underscores() {
+        let records = [("my-cloud-db-1".to_owned(), IpAddr::from([10, 0, 0, 2]))];
+        for (name, is_known) in [("my_cloud_db_1", true), ("my_cloud-db-1", true), ("db_1", false)]
+        {
+            let answer = Query::parse(&query(name, A)).unwrap().answer(&records);
+            assert_eq!(answer.is_some_and(|it| it.ends_with(&[10, 0, 0, 2])), is_known, "{name}");
         }
     }
 
