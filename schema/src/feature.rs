@@ -90,6 +90,9 @@ features! {
         Passkeys: "passkeys, and the names and the last use of devices",
         Sources: "editing compose projects in the dashboard",
     }
+    V0_1_8 {
+        UmaskAndIpv6: "`umask` and `enable_ipv6` in compose files",
+    }
 }
 
 #[cfg(test)]

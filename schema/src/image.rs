@@ -116,6 +116,12 @@ impl FromStr for ImageReference {
 }
 
 impl ImageReference {
+    /// Returns the name for an uploaded image that stands for this one. No node asks a registry for its tag.
+    #[must_use]
+    pub fn as_uploaded(&self) -> Self {
+        Self { registry: "localhost".to_owned(), ..self.clone() }
+    }
+
     /// Returns its name with a tag and without a digest, which an archive of the image cannot keep.
     #[must_use]
     pub fn tagged(&self) -> String {

@@ -9,10 +9,11 @@ use scrap_schema::spec::app::{
     App, MountKind, Service, ServiceMount, image_volume, is_hashed_copy,
 };
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::bound::EXCHANGE;
 use crate::mounts::{IMPORT, is_of_system};
+use crate::network::is_container_name;
 use crate::{Project, Remark};
 
 mod describe;
@@ -202,6 +203,8 @@ impl Project {
                 self.missing.push(container.remark(message, "scale it to 1"));
             }
             self.compare(container, &service);
+            self.compare_ports(container, &service);
+            self.keep_name(container);
             for mount in container.mounts.iter().filter(|it| it.has_data()) {
                 let Some(place) = self.place_of(container, &service, mount) else { continue };
                 let Mount { source, destination, .. } = mount;
@@ -251,6 +254,39 @@ impl Project {
                 None => (&mut self.notices, "is removed"),
             };
             list.push(container.remark(format!("the variable `{name}` {what}"), UP_TO_DATE));
+        }
+    }
+
+    /// Refuses to open a port that Docker has published on one address, by a variable or by its own settings.
+    fn compare_ports(&mut self, container: &Container, service: &Service) {
+        for it in &service.ports {
+            let key = format!("{}/{}", it.target, json!(it.protocol).as_str().unwrap_or("tcp"));
+            let bindings =
+                container.network_settings["Ports"][&key].as_array().into_iter().flatten();
+            let addresses: Vec<_> = bindings.filter_map(|it| it["HostIp"].as_str()).collect();
+            if let Some(address) = addresses.first()
+                && !addresses.iter().any(|it| ["", "0.0.0.0", "::"].contains(it))
+                && !self.local_ports.contains(&(it.port, it.protocol))
+            {
+                let message = format!("port {key} is only on {address}, and would be open to all");
+                let hint = "write this address before the port in `ports`";
+                self.missing.push(container.remark(message, hint));
+            }
+        }
+    }
+
+    /// Keeps the name of a container if the grain has another name than its project. Applications store such names.
+    fn keep_name(&mut self, container: &Container) {
+        let (name, own) = (container.name(), container.service());
+        let is_usual = name.replace('_', "-") == format!("{}-{own}-1", self.name).replace('_', "-");
+        if let Some(service) = self.app.services.get_mut(own)
+            && is_container_name(name, own)
+            && !is_usual
+        {
+            let aliases = &mut service.network.aliases;
+            aliases.push(name.to_owned());
+            aliases.sort();
+            aliases.dedup();
         }
     }
 

@@ -25,13 +25,15 @@ pub const SECRETS: &str = "secrets";
 /// Returns the compose file of a grain. The mounts of `app` include the volumes that the images declare.
 #[must_use]
 pub fn compose_file(spec: &GrainSpec, app: &App) -> Value {
+    let has_ipv6 = app.services.values().any(|it| it.network.ipv6 == Some(true));
     let network = |internal: bool, subnet: Option<Cidr>| {
         let ipam = subnet.map(|it| json!({"config": [{"subnet": it}]}));
-        without_defaults(json!({"internal": internal, "ipam": ipam}))
+        without_defaults(json!({"internal": internal, "ipam": ipam, "enable_ipv6": has_ipv6}))
     };
     let networks =
         app.networks.iter().map(|(name, it)| (name.as_str(), network(it.internal, it.subnet)));
-    let networks = networks.chain(app.subnet.map(|it| ("default", network(false, Some(it)))));
+    let has_default = app.subnet.is_some() || has_ipv6 && app.networks.is_empty();
+    let networks = networks.chain(has_default.then(|| ("default", network(false, app.subnet))));
     let services = app.services.iter().map(|(name, it)| (name, service(spec, app, it)));
     without_defaults(
         json!({"services": Value::from_iter(services), "networks": Value::from_iter(networks)}),
@@ -165,7 +167,7 @@ fn health_keys(health: &ServiceHealth) -> Value {
 }
 
 fn network_keys(network: &ServiceNetwork) -> Value {
-    let ServiceNetwork { mode, hostname, aliases, networks, address, hosts, dns, sysctls } =
+    let ServiceNetwork { mode, hostname, aliases, networks, address, hosts, dns, sysctls, ipv6: _ } =
         network;
     let attachment = |own: &[String], address| {
         without_defaults(json!({"aliases": ([aliases, own].concat()), "ipv4_address": address}))
@@ -194,6 +196,7 @@ fn process_keys(process: &ServiceProcess) -> Value {
         stdin_open,
         stop_signal,
         stop_timeout,
+        umask,
     } = process;
     let ulimits =
         ulimits.iter().map(|(name, [soft, hard])| (name, json!({"soft": soft, "hard": hard})));
@@ -201,7 +204,7 @@ fn process_keys(process: &ServiceProcess) -> Value {
         "shm_size": shm_size.map(|it| it.0), "ulimits": Value::from_iter(ulimits), "cap_add": cap_add,
         "cap_drop": cap_drop, "security_opt": no_new_privileges.then_some(["no-new-privileges:true"]),
         "read_only": read_only, "init": init, "tty": tty, "stdin_open": stdin_open, "stop_signal": stop_signal,
-        "stop_grace_period": duration(stop_timeout)})
+        "stop_grace_period": duration(stop_timeout), "umask": umask.map(|it| format!("{it:04o}"))})
 }
 
 /// Returns the path in the project for a mount with files of the grain. Those that only its secret has are apart,

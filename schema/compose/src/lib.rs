@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::api::ProjectSource;
 use scrap_schema::id::Name;
+use scrap_schema::image::ImageReference;
 use scrap_schema::spec::app::{App, PrivateValues};
 use scrap_schema::spec::{GrainDevice, Ingress, Protocol, VolumeMount};
 use serde_json::{Map, Value};
@@ -20,10 +21,12 @@ pub mod docker;
 mod dotenv;
 pub mod export;
 pub mod grain;
+mod image;
 mod load;
 mod mounts;
 mod network;
 mod older;
+mod passwords;
 mod ports;
 mod present;
 mod private;
@@ -207,6 +210,10 @@ struct State {
     bound: Vec<BoundPath>,
     /// The services with 0 replicas. Others start without them.
     idle: BTreeSet<String>,
+    /// The volumes in memory, each with its service.
+    in_memory: BTreeMap<String, String>,
+    /// The images that the project builds.
+    built: BTreeSet<ImageReference>,
     /// The networks that services use, each with its name in the application.
     networks: BTreeMap<String, String>,
     /// The devices and the secrets of the cluster that the service names that is being translated.

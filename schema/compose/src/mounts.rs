@@ -182,7 +182,7 @@ impl Reader<'_> {
         {
             source = Some(format!("{name}{}", join("/", &below).trim_end_matches('/')));
         }
-        let mode = tmpfs.and_then(|it| self.mode(it)).map(|mode| format!("mode={mode:o}"));
+        let mode = tmpfs.and_then(|it| self.mode(it, "mode")).map(|mode| format!("mode={mode:o}"));
         let options = [NO_PROGRAMS.to_owned()].into_iter().chain(mode);
         let mount = ServiceMount {
             options: options.filter(|_| kind == MountKind::Tmpfs).collect(),
@@ -249,8 +249,13 @@ impl Reader<'_> {
         }
         let is_local = self.string(definition, "driver").is_none_or(|driver| driver == "local");
         if is_local && kind == "tmpfs" {
-            let message = "each service has its own copy of these volumes in memory";
-            self.note_item(definition, message, name, "");
+            let service = self.state.service.clone();
+            if *self.state.in_memory.entry(name.to_owned()).or_insert(service) != self.state.service
+            {
+                let message = format!("services cannot share the volume `{name}` in memory");
+                let hint = "remove its `driver_opts` if its files may be on disk, or give each service a `tmpfs`";
+                self.refuse(at, &message, hint);
+            }
             let tmpfs = self.tmpfs(&mount.target, &flags, options);
             return Some(ServiceMount { read_only: mount.read_only, ..tmpfs });
         } else if !is_local || !(device.is_empty() || flags.contains("bind")) {

@@ -36,6 +36,7 @@ impl Reader<'_> {
         for (name, entry) in joined {
             self.join_network(root, name, entry, &mut network);
         }
+        network.aliases.extend(self.imported_name());
         network.aliases.retain(|alias| *alias != self.state.service && alias != "localhost");
         network.aliases.sort();
         network.aliases.dedup();
@@ -65,6 +66,31 @@ impl Reader<'_> {
             network.sysctls.extend(self.scalar(entry).map(|value| (name.to_owned(), value)));
         }
         network
+    }
+
+    /// Returns the definitions of the networks that a service joins, as far as they have one.
+    pub(crate) fn networks_of<'n>(&mut self, root: &'n Node, node: &Node) -> Vec<Option<&'n Node>> {
+        let mut names = Vec::from_iter(self.entries(node, "networks").into_iter().map(|it| it.0));
+        names.extend(names.is_empty().then_some("default"));
+        names.into_iter().map(|name| root.get("networks")?.get(name)).collect()
+    }
+
+    /// Records `enable_ipv6` of the networks of the present service, if it differs from the default of the spec. Call
+    /// it after all services are translated.
+    pub(crate) fn choose_ipv6(&mut self, root: &Node, node: &Node) {
+        let networks = self.networks_of(root, node).into_iter();
+        let flags: Vec<_> = networks.map(|it| self.flag(it?, "enable_ipv6")).collect();
+        let chosen = flags.into_iter().flatten().max();
+        let default = self.state.app.routes_ipv6(&self.state.service);
+        let network = &mut self.own().network;
+        network.ipv6 = chosen.filter(|it| *it != default && network.mode.is_none());
+    }
+
+    /// Returns the name that the container of the present service had before its import under another name.
+    fn imported_name(&self) -> Option<String> {
+        let name = &self.state.service;
+        let mut aliases = self.present?.services.get(name)?.network.aliases.iter();
+        aliases.find(|alias| is_container_name(alias, name)).cloned()
     }
 
     fn host_name(&mut self, node: &Node) -> Option<String> {
@@ -110,7 +136,8 @@ impl Reader<'_> {
         entry: &Node,
         network: &mut ServiceNetwork,
     ) {
-        let unused = "driver_opts gw_priority interface_name ipv6_address link_local_ips mac_address priority";
+        let unused = "driver_opts gw_priority interface_name ipv6_address link_local_ips mac_address priority \
+            use_service_name_alias";
         self.check_keys(entry, &format!("aliases ipv4_address {unused}"));
         self.unused(entry, "networks.", unused);
         if name != "default" && self.declared(root, "networks", name, entry).is_none() {
@@ -179,7 +206,7 @@ impl Reader<'_> {
                 it.parse::<Cidr>().ok()
             }) {
                 Some(subnet) if subnet.address().is_ipv4() => subnets.push(subnet),
-                Some(_) => self.note(pool, "services get no IPv6 addresses", ""),
+                Some(_) => self.note(pool, "services get no addresses of this IPv6 subnet", ""),
                 None => (),
             }
         }
@@ -192,8 +219,8 @@ impl Reader<'_> {
         let definitions = self.entries(root, "networks").into_iter();
         for (name, definition) in definitions {
             let Some(key) = used.get(name) else { continue };
-            let unused = "attachable driver_opts enable_ipv4 enable_ipv6 labels";
-            self.unused(definition, "networks.", unused);
+            self.unused(definition, "networks.", "attachable driver_opts enable_ipv4 labels");
+            self.check_bridge_options(definition, key);
             let first = self.subnets(definition).first().copied();
             if let Some(network) = self.state.app.networks.get_mut(key) {
                 network.subnet = network.subnet.or(first);
@@ -205,7 +232,8 @@ impl Reader<'_> {
             }
             if is_external {
                 let message = "these external networks connect only the services of this project";
-                self.note_item(definition, message, name, "publish the ports that others need");
+                let hint = "publish the ports that another grain needs on 127.0.0.1, and allow only this grain: docs/networking.md#allow-connections";
+                self.note_item(definition, message, name, hint);
             }
             if self.string(definition, "driver").is_some_and(|it| it != "bridge" && it != "overlay")
             {
@@ -225,10 +253,35 @@ impl Reader<'_> {
         }
     }
 
+    /// Refuses the options with which Docker blocks connections that SCRAP would allow.
+    fn check_bridge_options(&mut self, definition: &Node, key: &str) {
+        let services = self.state.app.services.values();
+        let members = services.filter(|it| it.network.networks.contains_key(key)).count();
+        let is_internal = self.is_on(definition, "internal");
+        for (name, has_effect, hint) in [
+            ("enable_icc", members > 1, "give each service a network of its own instead"),
+            ("enable_ip_masquerade", !is_internal, "write `internal: true` instead"),
+        ] {
+            let name = format!("com.docker.network.bridge.{name}");
+            if let Some(at) = definition.get("driver_opts").and_then(|it| it.get(&name))
+                && self.scalar(at).is_some_and(|it| it.to_lowercase().starts_with(['f', '0']))
+                && has_effect
+            {
+                self.refuse(at, &format!("`{name}` cannot be switched off"), hint);
+            }
+        }
+    }
+
     /// Returns whether a definition refers to something outside of the project.
     pub(crate) fn is_external(&mut self, definition: &Node) -> bool {
         definition.get("external").is_some_and(Node::is_map) || self.is_on(definition, "external")
     }
+}
+
+/// Returns whether Compose gives this name to the container of a service in some project.
+pub(crate) fn is_container_name(name: &str, service: &str) -> bool {
+    let endings = [format!("-{service}-1"), format!("_{service}_1")];
+    is_service_name(name) && endings.iter().any(|it| name.ends_with(it))
 }
 
 /// Gives the services of a network their names in a domain. The supervisor only adds the domain `GRAIN_NETWORK`.

@@ -25,6 +25,7 @@ impl Project {
         for service in self.app.services.values_mut() {
             service.devices.clear();
             (service.process.tty, service.process.stdin_open) = (false, false);
+            service.network.ipv6 = None;
             service.health.iter_mut().for_each(|it| it.start_every = None);
             service.mounts.iter_mut().for_each(|it| (it.options, it.name) = (Vec::new(), None));
         }

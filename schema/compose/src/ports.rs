@@ -1,6 +1,6 @@
 //! Translates published ports.
 //!
-//! **Invariant:** a port that Docker publishes only on a loopback address is among the local ports of the project,
+//! **Invariant:** a port that Docker publishes only on one address is among the local ports of the project,
 //! unless another entry publishes it for all machines.
 
 use std::collections::BTreeMap;
@@ -15,6 +15,12 @@ use crate::yaml::Node;
 
 /// Limit of the ports of a project. The spec has an entry for each port of a range.
 const PORTS_MAX: usize = 4096;
+
+/// The option of a network with the address for ports that name none.
+const DEFAULT_ADDRESS: &str = "com.docker.network.bridge.host_binding_ipv4";
+/// The ways to a port that do not open it to all machines.
+const REACH: &str = "use `scrapctl forward GRAIN PORT`, or list all open ports with their clients, as in \
+    `x-scrap: {ingress: [{port: PORT, from: ADDRESS}]}`: docs/networking.md#allow-connections";
 
 /// A port of a service that needs a port of the grain.
 pub(crate) struct Request {
@@ -61,7 +67,11 @@ fn parse(text: &str) -> Option<Mapping> {
 }
 
 impl Reader<'_> {
-    pub(crate) fn request_ports(&mut self, node: &Node, network: &ServiceNetwork) {
+    pub(crate) fn request_ports(&mut self, root: &Node, node: &Node, network: &ServiceNetwork) {
+        let options = self.networks_of(root, node).into_iter();
+        let defaults = options.filter_map(|it| it?.get("driver_opts")?.get(DEFAULT_ADDRESS));
+        let defaults: Vec<_> = defaults.filter_map(|it| self.scalar(it)).collect();
+        let has_default = defaults.iter().any(|it| !["0.0.0.0", "::"].contains(&it.as_str()));
         for item in self.items(node, "ports") {
             let Some((text, mapping)) = self.mapping(item) else { continue };
             let Mapping { address, published, targets, protocol } = mapping;
@@ -70,23 +80,18 @@ impl Reader<'_> {
                 continue;
             }
             let is_internal = self.is_internal(network);
-            let is_local =
-                is_internal || address.is_some_and(|address| address.to_canonical().is_loopback());
+            let is_local = is_internal
+                || address.map_or(has_default, |it| !it.to_canonical().is_unspecified());
             if is_internal {
                 let message = "other machines cannot connect to these ports of internal networks, as in Docker";
-                let hint = "let the service also join a network that is not internal";
-                self.note_item(item, message, &text, hint);
+                self.note_item(item, message, &text, REACH);
             } else if is_local {
-                let message = "other machines cannot connect to these ports";
-                let hint = "use `scrapctl forward GRAIN PORT`, or remove the address";
-                self.note_item(item, message, &text, hint);
-            } else if address.is_some_and(|address| !address.is_unspecified()) {
-                let message = "these ports are published on all addresses of the grain";
-                self.note_item(item, message, &text, "");
+                let message = "other machines cannot connect to these ports of one address";
+                self.note_item(item, message, &text, REACH);
             }
             if self.state.ports.len() + targets.len() > PORTS_MAX {
                 let message = format!("a project can publish at most {PORTS_MAX} ports");
-                self.refuse(item, &message, "use a smaller range, or `network_mode: host`");
+                self.refuse(item, &message, "use a smaller range");
                 continue;
             }
             let mut paired = published.clone().filter(|_| targets.len() > 1).into_iter().flatten();
@@ -151,9 +156,9 @@ impl Reader<'_> {
                         self.state.local_ports.extend(is_local.then_some((port, protocol)));
                     }
                 }
-                (None, Some(_)) if is_local => {
+                (None, _) if is_local => {
                     let message = format!("local port {first} is left out, because it is taken");
-                    self.note(&at, &message, "choose another port on the left side");
+                    self.note(&at, &message, "write a free port after its address");
                 }
                 (None, None) => {
                     let message =

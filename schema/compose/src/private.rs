@@ -9,13 +9,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use scrap_schema::api::FileRole;
 use scrap_schema::spec::app::{
-    MountKind, PrivateValues, ProjectFile, ServiceMount, escape, is_volume_path,
+    MountKind, PrivateValues, ProjectFile, ServiceMount, is_volume_path,
 };
 
 use crate::bound::{COPIED_ONCE, EXCHANGE, InSecret};
 use crate::load::join;
 use crate::mounts::mount;
-use crate::text::Text;
 use crate::yaml::{Node, TOO_LARGE, spend};
 use crate::{Entry, Reader};
 
@@ -33,15 +32,6 @@ fn file(mode: u32, content: &[u8]) -> ProjectFile {
 }
 
 impl Reader<'_> {
-    /// Returns a text for the spec, with placeholders for the parts that came from variables.
-    pub(crate) fn hide(&mut self, text: &Text) -> String {
-        let pieces = text.pieces().map(|(piece, variable)| match variable {
-            Some(name) => self.placeholder(name, piece),
-            None => escape(piece),
-        });
-        pieces.collect()
-    }
-
     /// Stores a value under this name, with a number if the name has another value. Returns its placeholder.
     pub(crate) fn placeholder(&mut self, name: &str, value: &str) -> String {
         let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
@@ -119,7 +109,7 @@ impl Reader<'_> {
             &format!("{section}."),
             "name labels driver driver_opts template_driver",
         );
-        let mode = self.mode(item);
+        let mode = self.mode(item, "mode");
         if mode.is_none() && definition.get("file").is_some() {
             let message =
                 "these secrets and configs get the mode 0444 instead of that of their file";
@@ -136,10 +126,10 @@ impl Reader<'_> {
         Some(ServiceMount { read_only: true, ..mount(MountKind::Project, &source, &target) })
     }
 
-    /// Reads the key `mode` of a block.
-    pub(crate) fn mode(&mut self, block: &Node) -> Option<u32> {
-        let is_quoted = block.get("mode").is_some_and(|mode| mode.quoted);
-        self.parsed(block.get("mode"), ("a mode", "0444"), |text| {
+    /// Reads permission bits.
+    pub(crate) fn mode(&mut self, block: &Node, key: &str) -> Option<u32> {
+        let is_quoted = block.get(key).is_some_and(|mode| mode.quoted);
+        self.parsed(block.get(key), ("a mode", "0444"), |text| {
             let radix = if is_quoted || text.starts_with('0') { 8 } else { 10 };
             u32::from_str_radix(text.trim_start_matches("0o"), radix).ok()
         })

@@ -24,6 +24,8 @@ const ULIMITS: &str = "as core cpu data fsize locks memlock msgqueue nice nofile
 /// The signals of Linux in the order of their numbers, from 1.
 const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT \
     CHLD CONT STOP TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+/// The profiles of `security_opt` that restrict a service no more than those of a grain.
+const USUAL_PROFILES: &str = "unconfined builtin docker-default";
 /// The number of `SIGRTMIN`.
 const FIRST_REAL_TIME: usize = 34;
 
@@ -60,6 +62,7 @@ impl Reader<'_> {
             stdin_open: self.is_on(node, "stdin_open"),
             stop_signal: self.parsed(node.get("stop_signal"), ("a signal", "SIGINT"), signal),
             stop_timeout: self.duration(node, "stop_grace_period"),
+            umask: self.mode(node, "umask"),
         }
     }
 
@@ -142,6 +145,11 @@ impl Reader<'_> {
         for (option, at) in self.strings(node, "security_opt") {
             match option.split_once([':', '=']).unwrap_or((&option, "true")) {
                 ("no-new-privileges", value) => is_on = !value.eq_ignore_ascii_case("false"),
+                ("seccomp" | "apparmor", profile) if !is_among(profile, USUAL_PROFILES) => {
+                    let hint =
+                        "remove it if Docker's default restrictions are enough for this service";
+                    self.refuse(at, &format!("SCRAP cannot enforce the profile `{option}`"), hint);
+                }
                 _ => self.note_item(at, "the profiles of the grain apply instead of", &option, ""),
             }
         }

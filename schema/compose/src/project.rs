@@ -45,7 +45,7 @@ impl Reader<'_> {
     pub(crate) fn project(&mut self, root: &Node) -> Map<String, Json> {
         self.check_keys(
             root,
-            "name version include services volumes networks secrets configs models",
+            "name version include services jobs volumes networks secrets configs models",
         );
         self.unused(root, "", "version models");
         for (section, keys) in SECTIONS {
@@ -54,6 +54,8 @@ impl Reader<'_> {
             }
         }
         self.read_shared(root);
+        self.check_jobs(root);
+        self.find_built_images(root);
         let services = self.active_services(root);
         for (name, node) in &services {
             self.state.service = (*name).to_owned();
@@ -69,6 +71,7 @@ impl Reader<'_> {
         for (name, node) in &services {
             self.state.service = (*name).to_owned();
             self.restart(node);
+            self.choose_ipv6(root, node);
         }
         self.state.service.clear();
         self.check_networks(root);
@@ -108,16 +111,36 @@ impl Reader<'_> {
         }
     }
 
-    fn active_services<'n>(&mut self, root: &'n Node) -> Services<'n> {
+    /// Returns whether a service or a job has no profile, or a selected one.
+    fn is_selected(&mut self, node: &Node) -> bool {
         let selected = self.variable("COMPOSE_PROFILES").unwrap_or_default();
         let is_selected =
             |name: &str| selected.split(',').any(|it| [name, "*"].contains(&it.trim()));
+        let profiles = self.strings(node, "profiles");
+        profiles.is_empty() || profiles.iter().any(|(name, _)| is_selected(name))
+    }
+
+    /// Leaves the jobs out, as `docker compose up` does. It also refuses those with a schedule.
+    fn check_jobs(&mut self, root: &Node) {
+        for (name, job) in self.entries(root, "jobs") {
+            let schedule = job.get("triggers").and_then(|it| it.get("schedule"));
+            if let Some(at) = schedule.filter(|_| self.is_selected(job)) {
+                let message = format!("SCRAP cannot run the job `{name}` on a schedule");
+                self.refuse(at, &message, "make it a service that waits between its runs");
+            } else {
+                let hint =
+                    "run a command with `scrapctl compose run GRAIN --service SERVICE -- COMMAND`";
+                self.note_item(job, "these jobs are left out", name, hint);
+            }
+        }
+    }
+
+    fn active_services<'n>(&mut self, root: &'n Node) -> Services<'n> {
         let mut active = Services::new();
         for (name, node) in self.entries(root, "services") {
             self.state.service = name.to_owned();
-            let profiles = self.strings(node, "profiles");
             let replicas = node.get("scale").or_else(|| node.get("deploy")?.get("replicas"));
-            if !profiles.is_empty() && !profiles.iter().any(|(name, _)| is_selected(name)) {
+            if !self.is_selected(node) {
                 let hint = "select profiles with `COMPOSE_PROFILES` in `.env`";
                 self.note(node, "left out, because no profile of it is selected", hint);
                 continue;
@@ -140,7 +163,7 @@ impl Reader<'_> {
     }
 
     /// Returns the translation of the present service.
-    fn own(&mut self) -> &mut Service {
+    pub(crate) fn own(&mut self) -> &mut Service {
         self.state.app.services.entry(self.state.service.clone()).or_default()
     }
 
@@ -200,7 +223,16 @@ impl Reader<'_> {
         for (text, at) in self.strings(node, "volumes_from") {
             let (other, access) = text.split_once(':').unwrap_or((&text, "rw"));
             self.depend(root, at, other, Dependency::Started);
-            self.note(at, "`volumes_from` shares no volumes that only an image declares", "");
+            let message = "`volumes_from` shares no volumes that only an image declares";
+            let hint = format!("name them in `volumes` of the service `{other}`");
+            // Such a service often makes backups, which would be empty.
+            match services
+                .get(other)
+                .is_some_and(|it| it.get("volumes").or(it.get("volumes_from")).is_none())
+            {
+                true => self.refuse(at, message, &hint),
+                false => self.note(at, message, &hint),
+            }
             self.share_volumes(other, access == "ro");
         }
     }

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use scrap_schema::api::FileRole;
-use scrap_schema::image::ImageReference;
 use scrap_schema::spec::app::{Service, ServiceHealth};
 use scrap_schema::unit::Span;
 
@@ -17,13 +16,13 @@ use crate::yaml::{Node, Value};
 const TRANSLATED: &str = "build cap_add cap_drop command configs container_name cpus depends_on \
     deploy devices dns entrypoint env_file environment extends extra_hosts group_add healthcheck hostname \
     image init ipc labels links mem_limit network_mode networks pid pids_limit platform ports \
-    privileged profiles read_only restart runtime scale secrets security_opt shm_size stdin_open \
-    stop_grace_period stop_signal sysctls tmpfs tty ulimits use_api_socket user volumes volumes_from \
-    working_dir";
+    privileged profiles pull_policy read_only restart runtime scale secrets security_opt shm_size stdin_open \
+    stop_grace_period stop_signal sysctls tmpfs tty ulimits umask use_api_socket user volumes \
+    volumes_from working_dir";
 const UNUSED: &str = "annotations attach blkio_config cgroup cgroup_parent cpu_count cpu_percent \
     cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpuset develop device_cgroup_rules \
     dns_opt dns_search domainname expose external_links isolation label_file logging mac_address \
-    mem_reservation mem_swappiness memswap_limit oom_kill_disable oom_score_adj pull_policy \
+    mem_reservation mem_swappiness memswap_limit oom_kill_disable oom_score_adj \
     pull_refresh_after storage_opt userns_mode uts";
 /// Keys with the reason and the way out.
 const REFUSED: [(&str, &str, &str); 4] = [
@@ -52,6 +51,9 @@ impl Reader<'_> {
             node,
             &format!("{TRANSLATED} {UNUSED} {}", REFUSED.map(|it| it.0).join(" ")),
         );
+        if self.reveals_password(node) {
+            return Service { image: UNKNOWN_IMAGE.to_owned(), ..Service::default() };
+        }
         self.unused(node, "", UNUSED);
         for (keys, reason, hint) in REFUSED {
             self.refuse_keys(node, keys, reason, hint);
@@ -65,7 +67,7 @@ impl Reader<'_> {
         self.devices(node);
         self.platform(node);
         let network = self.network(root, node, services);
-        self.request_ports(node, &network);
+        self.request_ports(root, node, &network);
         let service = Service {
             image: self.image(node).unwrap_or_else(|| UNKNOWN_IMAGE.to_owned()),
             env: self.environment(node),
@@ -104,32 +106,6 @@ impl Reader<'_> {
                 self.refuse(node, &format!("`{key}`: {reason}"), hint);
             }
         }
-    }
-
-    fn image(&mut self, node: &Node) -> Option<String> {
-        let push = "build the image, push it to a registry, and name it in `image`";
-        let Some(image) = node.get("image") else {
-            if let Some((build, image)) = node.get("build").zip(self.uploaded_image()) {
-                self.note(build, "keeps its imported image, which is not built again", push);
-                return Some(image);
-            }
-            match node.get("build") {
-                Some(build) => self.refuse(build, "SCRAP does not build images", push),
-                None => {
-                    self.refuse(node, "`image` is missing", "add a line such as `image: redis:7`")
-                }
-            }
-            return None;
-        };
-        if let Some(build) = node.get("build") {
-            self.note(build, "the image is pulled and not built", "");
-        }
-        let text = self.text(image)?.plain();
-        let parsed = text.parse::<ImageReference>().map_err(|error| {
-            let hint = "write for example `docker.io/library/redis:7`";
-            self.invalid(image, &error.to_string(), hint);
-        });
-        Some(parsed.ok()?.to_string())
     }
 
     /// Returns a user without empty parts. They are left over from `${UID}:${GID}` if the variables are not set.
@@ -181,12 +157,13 @@ impl Reader<'_> {
             let message = format!("`{key}` ends before `{operator}`, as in Docker");
             self.note(node, &message, "write `sh -c \"…\"` to use a shell");
         }
-        Some(words.iter().map(|word| self.hide(word)).collect())
+        Some(self.hide_words(key, &words))
     }
 
     fn arguments(&mut self, block: &Node, key: &str) -> Vec<String> {
         let items = self.items(block, key).iter();
-        items.filter_map(|item| self.text(item).map(|text| self.hide(text))).collect()
+        let words: Vec<Text> = items.filter_map(|item| self.text(item).cloned()).collect();
+        self.hide_words(key, &words)
     }
 
     fn environment(&mut self, node: &Node) -> BTreeMap<String, String> {
@@ -198,7 +175,7 @@ impl Reader<'_> {
         for (name, entry) in self.entries(node, "environment") {
             from_files.remove(name);
             let value = match self.text(entry) {
-                Some(text) => Some(self.hide(text)),
+                Some(text) => Some(self.hide_value(name, text)),
                 None => self.variable(name).map(|value| self.placeholder(name, &value)),
             };
             if name.ends_with([' ', '\t']) {
@@ -252,7 +229,9 @@ impl Reader<'_> {
     fn health_command(&mut self, block: &Node) -> Option<Vec<String>> {
         let test = block.get("test")?;
         let (kind, words) = match &test.value {
-            Value::Scalar(line) => ("CMD-SHELL".to_owned(), vec![self.hide(line)]),
+            Value::Scalar(line) => {
+                ("CMD-SHELL".to_owned(), self.hide_words("test", std::slice::from_ref(line)))
+            }
             _ => {
                 let first = self.items(block, "test").first()?;
                 let kind = self.text(first).map(Text::plain).unwrap_or_default();

@@ -136,7 +136,9 @@ impl Reader<'_> {
                 false => (source.clone(), target),
             };
             if !permissions.is_empty() && !permissions.contains('w') {
-                self.note_item(item, "services can also write to these devices", &source, "");
+                let message = format!("SCRAP cannot prevent writes to `{source}`");
+                let hint = "remove the device, or its permissions if the service may write to it";
+                self.refuse(item, &message, hint);
             }
             self.device(item, &source, &target);
         }

@@ -18,6 +18,7 @@ mod edit;
 mod view;
 
 pub use edit::edit;
+pub(crate) use view::names_a_secret;
 pub use view::{files, variables};
 
 /// The name of a compose file that has none.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Check, Cidr, Health, Protocol, ServiceCheck, is_default};
+use super::{Check, Cidr, GrainSpec, Health, Protocol, ServiceCheck, is_default};
 use crate::id::Name;
 use crate::time::Timestamp;
 use crate::unit::{Bytes, MilliCpu, Span};
@@ -35,6 +35,18 @@ pub const NEEDS_CONVERSION: &str = "The conversion needs a confirmation";
 pub fn default_health() -> Health {
     let service = Some(ServiceCheck { name: ALL_SERVICES.to_owned() });
     Health { grace: Span::from_secs(300), ..Health::of(Check { service, ..Check::default() }) }
+}
+
+impl GrainSpec {
+    /// Returns the time after a start in which failed checks do not count, if the grain has a health check. The default
+    /// of an application grows by the start periods of its services.
+    #[must_use]
+    pub fn health_grace(&self) -> Option<Span> {
+        let grace = self.program().health.as_ref()?.grace;
+        let period = |it: &Service| it.health.as_ref().and_then(|it| it.grace).unwrap_or_default();
+        let app = self.app().filter(|_| grace == default_health().grace);
+        Some(grace + app.map_or(Span::ZERO, |app| app.longest_chain(period)))
+    }
 }
 
 /// Services from OCI images that run together in one grain. `scrapctl apply -f compose.yaml` and
@@ -341,6 +353,10 @@ pub struct ServiceNetwork {
     /// Settings of the kernel whose names begin with `net.`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
+    /// Whether it can open IPv6 connections to other machines. By default it can, unless it or a service that shares
+    /// its network has `NET_ADMIN`: IPv6 would bypass a VPN that routes only IPv4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ipv6: Option<bool>,
 }
 
 /// Limits and permissions of a service. None of them exceeds those of the grain.
@@ -390,6 +406,9 @@ pub struct ServiceProcess {
     /// Time between this signal and the kill. The default is 10s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<Span>,
+    /// The permission bits that its new files do not get. The default is 18, which is 022 in octal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub umask: Option<u32>,
 }
 
 impl ServiceProcess {
@@ -404,14 +423,26 @@ impl App {
     /// Returns the longest time that the services need to stop. A service stops after those that depend on it.
     #[must_use]
     pub fn stop_duration(&self) -> Span {
+        self.longest_chain(|service| service.process.stop_timeout())
+    }
+
+    /// Returns whether a service with a network of its own has a default route for IPv6.
+    #[must_use]
+    pub fn routes_ipv6(&self, name: &str) -> bool {
+        let mode = Some(format!("service:{name}"));
+        let members = self.services.iter().filter(|it| it.0 == name || it.1.network.mode == mode);
+        let mut capabilities = members.flat_map(|(_, it)| &it.process.cap_add);
+        let chosen = self.services.get(name).and_then(|it| it.network.ipv6);
+        chosen.unwrap_or_else(|| !capabilities.any(|it| it == "NET_ADMIN" || it == "ALL"))
+    }
+
+    /// Returns the highest sum of a time over services that depend on each other.
+    fn longest_chain(&self, time: impl Fn(&Service) -> Span) -> Span {
         let mut chains: BTreeMap<&str, Span> = BTreeMap::new();
         for name in self.start_order() {
             let Some(service) = self.services.get(name) else { continue };
             let below = service.depends_on.keys().filter_map(|it| chains.get(it.as_str())).max();
-            chains.insert(
-                name,
-                below.copied().unwrap_or(Span::ZERO) + service.process.stop_timeout(),
-            );
+            chains.insert(name, below.copied().unwrap_or(Span::ZERO) + time(service));
         }
         chains.into_values().max().unwrap_or(Span::ZERO)
     }

@@ -99,11 +99,12 @@ needs! {
         => { ServiceOptions if !options.is_empty() || name.is_some() };
     PublishedPort { port, target, protocol };
     ServiceHealth { command, every, timeout, grace, start_every, retries } => { ServiceOptions if start_every.is_some() };
-    ServiceNetwork { mode, hostname, aliases, address, hosts, dns, sysctls } uses(networks);
+    ServiceNetwork { mode, hostname, aliases, address, hosts, dns, sysctls, ipv6 } uses(networks)
+        => { UmaskAndIpv6 if ipv6.is_some() };
     ServiceProcess {
         memory, cpu, pids, shm_size, ulimits, cap_add, cap_drop, no_new_privileges, read_only, init, tty, stdin_open,
-        stop_signal, stop_timeout
-    } => { ServiceOptions if *tty || *stdin_open };
+        stop_signal, stop_timeout, umask
+    } => { ServiceOptions if *tty || *stdin_open, UmaskAndIpv6 if umask.is_some() };
     Resources { cpu, memory, disk, pids, ids, reserve, record_size } => { MoreUserIds if ids.is_some() };
     GrainNetwork { name, address, address6, keep_mac, discovery }
         => { LinkOptions if keep_mac.is_some() || !discovery.is_empty() };

@@ -63,6 +63,8 @@ pub(super) fn start_watchers(
 /// What is checked, according to the replicated state.
 struct CheckTarget {
     health: Option<Health>,
+    /// Time after a start in which failed checks do not count.
+    grace: Span,
     /// Generation of the spec with these checks.
     generation: u64,
     /// The addresses of the grain, IPv4 first. Empty for a container without a network.
@@ -91,6 +93,7 @@ impl CheckTarget {
                     Some(_) => Some(scrap_schema::spec::app::default_health()),
                     None => grain.program().health.clone(),
                 },
+                grace: grain.spec.health_grace().unwrap_or_default(),
                 generation: grain.generation,
                 addresses,
                 is_in_maintenance: grain.maintenance.is_some(),
@@ -98,10 +101,6 @@ impl CheckTarget {
                 from_inside: grain.backups.is_test || cluster.is_gated(grain),
             })
         })
-    }
-
-    fn grace(&self) -> Span {
-        self.health.as_ref().map_or(Span::ZERO, |health| health.grace)
     }
 
     /// Returns the interval of the checks.
@@ -202,7 +201,7 @@ impl Watcher {
         // One of its services can have been restarted during the check.
         let run = local.agent.with(|state| state.facts.runs.get(&self.grain).cloned());
         let Some(run) = run else { return target.every() };
-        let (grace, now) = (target.grace(), clock::boot_time());
+        let (grace, now) = (target.grace, clock::boot_time());
         let (result, counts) = match result {
             Ok(()) => {
                 (self.services, self.installing_since) = (None, None);

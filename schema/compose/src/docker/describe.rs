@@ -65,9 +65,12 @@ fn settings(container: &Container) -> Value {
     let limits = items("Ulimits")
         .map(|it| (text(&it["Name"]), json!({"soft": it["Soft"], "hard": it["Hard"]})));
     let tmpfs = entries(&host["Tmpfs"]).map(|(path, options)| format!("{path}:{}", text(options)));
-    let labels = entries(&config["Labels"]).filter(|it| it.0.starts_with("traefik."));
+    let labels =
+        entries(&config["Labels"]).filter(|it| it.0.to_lowercase().starts_with("traefik."));
+    let is_built = defaults["Labels"]["com.docker.compose.project"].is_string();
     let mut service = json!({
         "image": if is_id { container.local_image() } else { name.to_owned() },
+        "pull_policy": is_built.then_some("never"),
         "container_name": container.name(),
         "hostname": config["Hostname"].as_str().filter(|it| it.len() != 12 || u64::from_str_radix(it, 16).is_err()),
         // Without a policy, Compose also reports `no`.
@@ -148,6 +151,12 @@ fn connect(
         let definition = &mut file["networks"][key];
         definition["driver"] = network["Driver"].clone();
         definition["internal"] = network["Internal"].clone();
+        if entries(&network["Options"]).next().is_some() {
+            definition["driver_opts"] = network["Options"].clone();
+        }
+        if network["EnableIPv6"] == true {
+            definition["enable_ipv6"] = true.into();
+        }
         if address.is_some() {
             definition["ipam"] =
                 json!({"config": [{"subnet": network["IPAM"]["Config"][0]["Subnet"]}]});
@@ -160,8 +169,11 @@ fn connect(
         for outer in all.as_array().into_iter().flatten() {
             let [address, port] =
                 ["HostIp", "HostPort"].map(|it| outer[it].as_str().unwrap_or_default());
-            let address =
-                if address.starts_with("127.") || address == "::1" { "127.0.0.1" } else { "" };
+            let address = match address {
+                "" | "0.0.0.0" | "::" => String::new(),
+                _ if address.contains(':') => format!("[{address}]"),
+                _ => address.to_owned(),
+            };
             ports.insert(format!("{address}:{port}:{inner}").trim_start_matches(':').to_owned());
         }
     }

@@ -18,7 +18,7 @@ const PASSWORD_MIN: usize = 8;
 /// Minimum length of a word with a digit that counts as a generated secret.
 const RANDOM_MIN: usize = 16;
 
-fn names_a_secret(name: &str) -> bool {
+pub(crate) fn names_a_secret(name: &str) -> bool {
     let name = name.to_uppercase();
     SECRETS.iter().any(|part| name.contains(part))
 }

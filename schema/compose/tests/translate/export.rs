@@ -22,6 +22,7 @@ services:
     ulimits: {nofile: {soft: 1, hard: 2}}
     extra_hosts: ['nas:192.0.2.1']
     cpus: 0.5
+    umask: 0027
     mem_limit: 1g
     stop_grace_period: 0s
   b: {image: 'x:1', network_mode: none, healthcheck: {disable: true}, cap_drop: [ALL], init: true}

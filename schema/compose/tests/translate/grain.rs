@@ -74,6 +74,16 @@ fn each_key_of_the_extension_works_alone() {
 }
 
 #[test]
+fn default_grace_grows_by_the_start_periods_of_dependent_services() {
+    let services = "healthcheck: {start_period: 10m}\ndepends_on: [b]\n\
+        |  b: {image: x, healthcheck: {start_period: 1m}}";
+    for (own, minutes) in [("", 16), ("\nx-scrap: {health: {grace: 2m}}", 2)] {
+        let manifest = apply(&mut project(&format!("{services}{own}")), None);
+        assert_eq!(spec(&manifest).health_grace().unwrap().ms(), minutes * 60_000);
+    }
+}
+
+#[test]
 fn fixed_limit_below_that_of_a_service_has_a_notice() {
     let fixed = apply(&mut project("\n|x-scrap: {resources: {cpu: 1, memory: 512MiB}}"), None);
     for (keys, expected) in [

@@ -19,6 +19,7 @@ mod catalogue;
 mod docker;
 mod export;
 mod grain;
+mod protection;
 mod routes;
 mod shared;
 mod source;
@@ -136,7 +137,7 @@ fn differences_from_docker_have_a_notice() {
         ),
         ("user: $A", "not set, and count as empty: `A`"),
         ("volumes: [/srv/a:/a]", "become empty volumes: `/srv/a`"),
-        ("ports: [127.0.0.1:1:1]", "cannot connect to these ports: `127.0.0.1:1:1`"),
+        ("ports: [127.0.0.1:1:1]", "cannot connect to these ports of one address: `127.0.0.1:1:1`"),
         (
             "networks: [n]\nports: ['1:1']\n|networks: {n: {internal: true}}",
             "ports of internal networks",
@@ -146,6 +147,7 @@ fn differences_from_docker_have_a_notice() {
         ("volumes: [./inbox:/inbox]", "not shared with this machine: `inbox`"),
         ("volumes: [v:/v]\n|volumes: {v: }", "without the data that they have in Docker: `v`"),
         ("\n|  b: {image: x}\nx-scrap: {secrets: [key]}", "all services get these secrets: `key`"),
+        ("\n|jobs: {j: {image: x, triggers: {manual: true}}}", "jobs are left out: `j`"),
         ("command: a && b", "ends before `&`"),
         ("labels: [traefik.tcp.routers.a.rule=x]", "labels for TCP"),
         ("\n|  b: {image: x, profiles: [p]}", "service `b`: left out"),
@@ -197,13 +199,25 @@ fn project_for_older_nodes_needs_no_newer_feature() {
 }
 
 #[test]
-fn ports_on_a_loopback_address_are_local() {
-    for (ports, expected) in [
-        ("127.0.0.1:1:1, '[::1]:2:1/udp', '3:3'", json!([[1, "tcp"], [2, "udp"]])),
-        ("127.0.0.1:1:1, '1:1'", json!([])),
-        ("127.0.0.1:1:1, 192.0.2.1:1:2", json!([])),
+fn ports_on_one_address_are_local() {
+    let default = "\n|networks: {default: {driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}}";
+    for (ports, rest, expected) in [
+        ("127.0.0.1:1:1, '[::1]:2:1/udp', '3:3'", "", json!([[1, "tcp"], [2, "udp"]])),
+        ("127.0.0.1:1:1, '1:1'", "", json!([])),
+        (
+            "100.64.0.5:1:1, '[fd7a::5]:2:2', 192.0.2.1::3",
+            "",
+            json!([[1, "tcp"], [2, "tcp"], [3, "tcp"]]),
+        ),
+        (
+            "{target: 1, host_ip: 'fd7a::5'}, 192.0.2.1:2-3:2-3",
+            "",
+            json!([[1, "tcp"], [2, "tcp"], [3, "tcp"]]),
+        ),
+        ("0.0.0.0:1:1, '[::]:2:2'", "", json!([])),
+        ("'1:1', 0.0.0.0:2:2", default, json!([[1, "tcp"]])),
     ] {
-        let project = accepted(run(with(&format!("ports: [{ports}]")), &[]));
+        let project = accepted(run(with(&format!("ports: [{ports}]{rest}")), &[]));
         assert_eq!(json!(project.local_ports), expected, "{ports}");
     }
 }

@@ -192,6 +192,10 @@ impl Validate for Service {
             let detail = format!("`{}` is not a name for a variable", truncate(name));
             faults.add("/env", detail);
         }
+        if self.process.umask.is_some_and(|it| it > 0o777) {
+            let hint = "write for example `0027` in a compose file, which is 23";
+            faults.add_with_hint("/process/umask", "`umask` is at most 0777 in octal", hint);
+        }
         faults.part("/mounts", &self.mounts);
         let is_transport = |protocol| matches!(protocol, Protocol::Tcp | Protocol::Udp);
         if self.ports.iter().any(|it| it.port == 0 || it.target == 0 || !is_transport(it.protocol))

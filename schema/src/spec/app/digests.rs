@@ -21,6 +21,12 @@ impl App {
                 service.image.clone_from(&before.image);
                 service.digest.clone_from(&before.digest);
                 service.architectures.clone_from(&before.architectures);
+            } else if parse(before).map(|it| it.as_uploaded()) == parse(service)
+                && service.digest.is_none()
+            {
+                // The project builds this image, so its tag is not pulled any more.
+                service.digest.clone_from(&before.digest);
+                service.architectures.clone_from(&before.architectures);
             } else if service.digest == before.digest {
                 // The user has changed the tag in a manifest that `scrapctl get` has printed.
                 service.digest = None;

@@ -353,7 +353,7 @@ fn finish_migration(
         let mut loads = Loads::of(view.cluster, view.observed, Some(id));
         return failover::decide(view, grain, &mut loads, plan);
     }
-    let grace = grain.program().health.as_ref().map_or(Span::ZERO, |health| health.grace);
+    let grace = grain.spec.health_grace().unwrap_or_default();
     let wait_limit = START_WITHIN + grace;
     // The owner can have restarted in the meantime.
     let boot = view.cluster.nodes.get(&owner).and_then(|node| node.boot);

@@ -53,7 +53,7 @@ pub(super) async fn resume(local: &Arc<LocalNode>, grain: GrainId, grace: Span) 
         before_start(local, grain).await?;
         tunnels::before_resume(local, grain).await?;
         local.host.runtime.thaw(grain).await?;
-        let limit = desired.spec.program().health.as_ref().map_or(grace, |it| it.grace).max(grace);
+        let limit = desired.spec.health_grace().unwrap_or_default().max(grace);
         request(local, grain, "resume", limit).await?;
         app::remove_next_plan(&local.host.apps.folder(grain))?;
         tracing::info!(grain = desired.name.as_str(), "grain resumed");

@@ -163,9 +163,10 @@ impl<'a> Bundle<'a> {
         env.extend(pairs.map(|(name, value)| (name, value.to_owned())));
         let folder = service.working_dir.as_deref().or(config.working_dir.as_deref());
         let granted = capabilities(&service.process).0;
+        let umask = service.process.umask.unwrap_or(0o22);
         Ok(json!({
             "terminal": terminal,
-            "user": {"uid": user, "gid": group, "additionalGids": groups, "umask": 0o22},
+            "user": {"uid": user, "gid": group, "additionalGids": groups, "umask": umask},
             "args": args,
             "env": env.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>(),
             "cwd": Path::new("/").join(folder.unwrap_or_default()),

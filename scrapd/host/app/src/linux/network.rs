@@ -200,9 +200,10 @@ pub(super) fn connect(app: &App, name: &str) -> Result<()> {
         );
         inside += &address_commands(&device, (*address, bridge.prefix), layout.has_ipv6);
     }
-    if let Some(Interface { bridge, .. }) = interfaces.first().filter(|it| !it.bridge.is_internal) {
+    let first = interfaces.first().filter(|it| !it.bridge.is_internal);
+    if let Some(Interface { bridge, is_ipv6_local, .. }) = first {
         let _ = writeln!(inside, "route add default via {}", bridge.gateway);
-        if layout.has_ipv6 {
+        if layout.has_ipv6 && !is_ipv6_local {
             let _ = writeln!(inside, "route add default via {}", ipv6(bridge.gateway));
         }
     }

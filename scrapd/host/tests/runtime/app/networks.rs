@@ -122,7 +122,9 @@ async fn restart_gives_a_clean_namespace_to_all_services_in_it() {
 }
 
 async fn client_with_ipv6_reaches_a_service_that_listens_only_on_ipv4() {
-    let mut services = json!({"four": web_server(8004), "both": web_server(8006)});
+    let mut services =
+        json!({"four": web_server(8004), "both": web_server(8006), "vpn": web_server(8007)});
+    services["vpn"]["process"]["capAdd"] = json!(["NET_ADMIN"]);
     services["four"]["command"] = json!(["httpd", "-f", "-h", "/www", "-p", "0.0.0.0:80"]);
     let mut bench = AppBench::new(services).await;
     // The tests have a network namespace of their own.
@@ -134,7 +136,7 @@ async fn client_with_ipv6_reaches_a_service_that_listens_only_on_ipv4() {
         .interface
         .iter_mut()
         .for_each(|it| (it.v6, it.gateway6) = (Some((grain, 128)), Some(GATEWAY6)));
-    for name in ["four", "both"] {
+    for name in ["four", "both", "vpn"] {
         bench.add_file(name, "/www/index.html", name);
     }
     bench.start_and_wait(1).await;
@@ -145,5 +147,9 @@ async fn client_with_ipv6_reaches_a_service_that_listens_only_on_ipv4() {
     assert_eq!(get(connection).await, "both");
     wait_until(async || bench.log().await.contains(&format!("]:{}", client.port()))).await;
     assert!(bench.log().await.contains(&format!("both | [{}", client.ip())));
+    // A service that can run a VPN accepts IPv6 clients, and has no route past its tunnel.
+    assert_eq!(get(TcpStream::connect((grain, 8007)).await.unwrap()).await, "vpn");
+    assert!(bench.shell("both", "ip -6 route").await.contains("default via"));
+    assert!(!bench.shell("vpn", "ip -6 route").await.contains("default via"));
     bench.stop().await;
 }

@@ -43,6 +43,9 @@ pub(super) struct Interface {
     pub(super) address: Ipv4Addr,
     /// The names that the service has only in this network.
     pub(super) aliases: Vec<String>,
+    /// Whether the service gets no default route for IPv6.
+    #[serde(default)]
+    pub(super) is_ipv6_local: bool,
 }
 
 /// A service in a network, with its fixed address and its aliases.
@@ -141,13 +144,14 @@ impl Layout {
                 let kept = || Some(previous.get(name)?.iter().find(is_kept)?.address);
                 (name, fixed.or_else(kept), aliases)
             });
-            layout.add_network(subnet, settings.internal, &members.collect::<Vec<_>>())?;
+            layout.add_network(app, subnet, settings.internal, &members.collect::<Vec<_>>())?;
         }
         Ok(layout)
     }
 
     fn add_network(
         &mut self,
+        app: &App,
         (subnet, prefix): (Ipv4Addr, u8),
         is_internal: bool,
         members: &[Member<'_>],
@@ -165,7 +169,9 @@ impl Layout {
                 return Err(format!("two services have the address {address}: change one"));
             }
             let (peer, aliases) = (format!("v{:08x}", address.to_bits()), aliases.to_vec());
-            let interface = Interface { bridge: bridge.clone(), peer, address, aliases };
+            let is_ipv6_local = self.has_ipv6 && !app.routes_ipv6(service);
+            let interface =
+                Interface { bridge: bridge.clone(), peer, address, aliases, is_ipv6_local };
             self.interfaces.entry((*service).clone()).or_default().push(interface);
         }
         self.bridges.push(bridge);
@@ -239,6 +245,23 @@ mod tests {
         let layout = Layout::new(&app(None, None), &[]).unwrap().changed_for(&next).unwrap();
         let hosts = addresses(&layout).join(" ").replace("172.29.213.", "");
         assert_eq!(hosts, "1 4 2 3");
+    }
+
+    #[test]
+    fn service_that_can_run_a_vpn_gets_no_route_for_ipv6() {
+        let admin = json!({"capAdd": ["NET_ADMIN"]});
+        let app = json!({"services": {
+            "asked": {"image": "a", "process": admin, "network": {"ipv6": true}},
+            "off": {"image": "a", "network": {"ipv6": false}},
+            "plain": {"image": "a"},
+            "shared": {"image": "a"},
+            "sidecar": {"image": "a", "process": admin, "network": {"mode": "service:shared"}},
+            "vpn": {"image": "a", "process": admin},
+        }});
+        let app = serde_json::from_value(app).unwrap();
+        let layout = Layout::new(&app, &["2001:db8::2".parse().unwrap()]).unwrap();
+        let local = layout.interfaces.iter().filter(|(_, all)| all[0].is_ipv6_local);
+        assert_eq!(Vec::from_iter(local.map(|it| it.0)), ["off", "shared", "vpn"]);
     }
 
     #[test]

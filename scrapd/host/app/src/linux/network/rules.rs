@@ -35,6 +35,10 @@ ip saddr {v4} ct status dnat masquerade
 ip6 saddr {v6} ct status dnat masquerade"#
         );
     }
+    // These services have no route to an IPv6 client.
+    for it in layout.interfaces.values().flatten().filter(|it| it.is_ipv6_local) {
+        let _ = writeln!(outgoing, "ip6 daddr {} ct status dnat masquerade", ipv6(it.address));
+    }
     let ports = published_ports(app, layout);
     format!(
         "table inet services
