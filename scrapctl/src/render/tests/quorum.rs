@@ -201,6 +201,9 @@ fn quorum_report_shows_different_versions() {
             `severity` and `grains` of notifiers
             passkeys, and the names and the last use of devices
             editing compose projects in the dashboard
+
+          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.8:
+            `umask` and `enable_ipv6` in compose files
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }
