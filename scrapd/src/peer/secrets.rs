@@ -17,11 +17,12 @@ use crate::logging::chain;
 use crate::peer::messages::DecryptedSecrets;
 use crate::trust::TrustError;
 
-/// Returns the encrypted secrets of a grain from the replicated state. They include that of an update, in which the
-/// supervisor finds out which services change.
+/// Returns the encrypted secrets of a grain from the replicated state. They include that of the other version in an
+/// update, which shows the services that change, and where they had their data.
 fn encrypted_secrets(cluster: &Cluster, grain: GrainId) -> Result<Vec<(Name, String)>, String> {
     let Some(grain) = cluster.grains.get(&grain) else { return Ok(Vec::new()) };
-    let next = grain.app.pending.iter().flat_map(|it| &it.version.secret);
+    let next = grain.next_version().and_then(|it| it.secret.as_ref());
+    let next = next.filter(|it| grain.app.pending.is_some() || cluster.secrets.contains_key(*it));
     let sealed = |name: Name| match cluster.secrets.get(&name) {
         Some(secret) => Ok((name, secret.sealed.clone())),
         None => Err(format!("there is no secret `{name}`")),

@@ -22,12 +22,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use scrap_schema::id::Name;
 use scrap_schema::spec::VolumeMount;
-use scrap_schema::spec::app::{App, Service, is_volume_path};
+use scrap_schema::spec::app::{App, Service, ServiceMount, is_volume_path};
 use scrap_schema::strict::Validate as _;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +102,16 @@ pub struct Plan {
 #[must_use]
 pub fn previous_image(service: &str) -> String {
     format!("{service} before")
+}
+
+/// Returns the mount that contains a path of a service, and the path below the sources of such mounts. The outer mounts
+/// must come first.
+#[must_use]
+pub fn locate<'a>(mounts: &'a [ServiceMount], path: &Path) -> Option<(&'a ServiceMount, PathBuf)> {
+    let rest = |it: &'a ServiceMount| Some((it, path.strip_prefix(&it.target).ok()?));
+    let (mount, rest) = mounts.iter().rev().find_map(rest)?;
+    let is_plain = rest.iter().all(|it| it != "..");
+    is_plain.then(|| (mount, Path::new(&mount.source).iter().chain(rest).collect()))
 }
 
 /// An unpacked image.

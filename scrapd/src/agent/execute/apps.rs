@@ -24,7 +24,7 @@ pub(super) async fn prepare_update(
     let owns = grain.owner == Some(local.me);
     let prepared: Result<(), BoxError> = async {
         if owns && grain.maintenance.is_none() {
-            databases::require_same_major(local, &grain, &pending.version).await?;
+            databases::require_usable_data(local, &grain, &pending.version).await?;
         }
         apps::unpack(local, id, &pending.version).await
     }
