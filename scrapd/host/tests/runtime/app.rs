@@ -25,6 +25,7 @@ use crate::bench::{Bench as _, WEB, start, wait_until};
 use crate::container::{LxcBench, contained, exec};
 
 mod confinement;
+mod conversion;
 mod exec;
 mod files;
 mod health;

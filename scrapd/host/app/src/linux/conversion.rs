@@ -1,6 +1,6 @@
-//! Converts the data of PostgreSQL to another major version, before the first start of its service: dumps them with the
-//! old image, and loads them into a directory that the new image has initialised. Both servers start through their
-//! entrypoints, so they get their extensions and options. They have no network.
+//! Converts the data of PostgreSQL for another major version or directory, before the first start of its service: dumps
+//! them with the old image, and loads them into a directory that the new image has initialised. Both servers start
+//! through their entrypoints, so they get their extensions and options. They have no network.
 //!
 //! **Invariant:** the dump is in the dataset from before the removal of the old files until the end of the load. While
 //! it exists, each start of the service repeats the load, also on another node.
@@ -12,26 +12,24 @@ use std::process::{Child, ExitCode, Stdio};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, unshare};
-use scrap_schema::spec::app::{MountKind, Service};
+use scrap_schema::spec::app::{MountKind, Service, ServiceMount};
 
 use super::bundle::Bundle;
 use super::{
     Context as _, Result, commands, crun, folder_of, layers, network, record, remove, volumes,
     write,
 };
-use crate::{Plan, previous_image};
+use crate::{Plan, locate, previous_image};
 
 /// Has a directory for each service whose dump is complete.
 const PENDING: &str = "/app.conversion";
-/// The files of the old directory that the new one gets, each with its new name. The defaults in `postgresql.conf`
-/// differ between versions.
-const SETTINGS: [(&str, &str); 4] = [
-    ("pg_hba.conf", "pg_hba.conf"),
-    ("pg_ident.conf", "pg_ident.conf"),
-    ("postgresql.auto.conf", "postgresql.auto.conf"),
-    ("postgresql.conf", "postgresql.conf.before-conversion"),
-];
-/// Its scripts have run with the old data already.
+/// The extensions of the files with settings and certificates, which the new directory gets from the old one.
+const SETTINGS: [&str; 5] = ["conf", "crl", "crt", "key", "pem"];
+/// The main one of them. The new server can have dropped some of its settings.
+const MAIN_SETTINGS: &str = "postgresql.conf";
+/// The settings that name the old directory, or files in it.
+const LOCATIONS: [&str; 3] = ["data_directory", "hba_file", "ident_file"];
+/// Its scripts have run with the old data already. The image can have some, too.
 const INIT_SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 /// Begins each script. The server writes its port into the fourth line of its pid file.
 const LOGIN: &str = r#"export PGUSER="${POSTGRES_USER:-$(cat "$POSTGRES_USER_FILE" 2>/dev/null || echo postgres)}"
@@ -49,17 +47,18 @@ fn pending(name: &str) -> PathBuf {
     Path::new(PENDING).join(name)
 }
 
-/// Returns the file with the image for which the data were last converted, and its content for this plan.
+/// Returns the file with the image and the directory for which the data were last converted, and its content for this
+/// plan.
 fn receipt(plan: &Plan, name: &str) -> (PathBuf, String) {
-    let digest = plan.app.services.get(name).and_then(|it| it.digest.clone());
-    (pending(&format!("{name} done")), digest.unwrap_or_default())
+    let digest = plan.app.services.get(name).and_then(|it| it.digest.clone()).unwrap_or_default();
+    let directory = data_directory(plan, name).unwrap_or_default();
+    (pending(&format!("{name} done")), format!("{digest} {}", directory.display()))
 }
 
 /// Returns whether a service needs [`run`]. Its plan stays the same after the conversion.
 pub(super) fn is_needed(plan: &Plan, name: &str) -> bool {
-    let (path, image) = receipt(plan, name);
-    pending(name).exists()
-        || plan.conversions.contains_key(name) && fs::read_to_string(path).ok() != Some(image)
+    let is_done = |(path, content)| fs::read_to_string(path).ok() == Some(content);
+    pending(name).exists() || plan.conversions.contains_key(name) && !is_done(receipt(plan, name))
 }
 
 /// Converts the data of a service, or continues to.
@@ -74,11 +73,11 @@ pub(super) fn run(name: &str) -> Result<ExitCode> {
         let mut old = isolated(&plan, name, before);
         let image = old.images.remove(&previous_image(name));
         old.images.insert(name.to_owned(), image.ok_or("the previous image is missing")?);
-        if directory != data_directory(&old, name)? && directory.join("PG_VERSION").exists() {
-            return Err(format!(
-                "cannot convert the data: {} has another database",
-                directory.display()
-            ));
+        // The load begins by clearing the directory.
+        let origin = data_directory(&old, name)?;
+        let mut entries = fs::read_dir(&directory).into_iter().flatten().flatten();
+        if directory != origin && entries.any(|it| !origin.starts_with(it.path())) {
+            return Err(format!("cannot convert the data: {} is not empty", directory.display()));
         }
         dump(&old, name)?;
     }
@@ -91,23 +90,26 @@ fn isolated(plan: &Plan, name: &str, service: &Service) -> Plan {
     let (mut plan, mut service) = (plan.clone(), service.clone());
     (service.network.mode, service.process.tty) = (Some("grain".to_owned()), false);
     service.mounts.retain(|it| !Path::new(&it.target).starts_with(INIT_SCRIPTS));
+    service.mounts.push(ServiceMount::new(MountKind::Tmpfs, String::new(), INIT_SCRIPTS.into()));
     plan.app.services.insert(name.to_owned(), service);
     plan
 }
 
 /// Returns the place of `PGDATA` in the volumes of the grain.
 fn data_directory(plan: &Plan, name: &str) -> Result<PathBuf> {
-    let (service, image) = plan.service(name)?;
     let process = Bundle::new(plan, name)?.process(&[], None, &[], false)?;
     let mut env = process.get("env").and_then(|it| it.as_array()).into_iter().flatten();
     let path = env.find_map(|it| it.as_str()?.strip_prefix("PGDATA="));
     let path = path.ok_or("cannot convert the data: set the variable PGDATA of the service")?;
-    let found = plan.mounts(name, service, &image).into_iter().rev().find_map(|it| {
-        Some((it.kind, Path::new(&it.source).join(Path::new(path).strip_prefix(it.target).ok()?)))
-    });
-    match found.filter(|_| !path.contains("..")) {
-        Some((MountKind::Volume | MountKind::Folder, source)) => {
-            volumes::path_of(source.to_string_lossy().trim_end_matches('/'))
+    place_of(plan, name, path)
+}
+
+/// Returns the place of a directory of a service in the volumes of the grain.
+fn place_of(plan: &Plan, name: &str, path: &str) -> Result<PathBuf> {
+    let (service, image) = plan.service(name)?;
+    match locate(&plan.mounts(name, service, &image), Path::new(path)) {
+        Some((ServiceMount { kind: MountKind::Volume | MountKind::Folder, .. }, place)) => {
+            volumes::path_of(&place.to_string_lossy())
         }
         _ => Err(format!("cannot convert the data: mount a volume of the grain at {path}")),
     }
@@ -124,12 +126,14 @@ fn dump(plan: &Plan, name: &str) -> Result<()> {
     fs::create_dir_all(&work).cannot("create a directory for the dump")?;
     let file = File::create(work.join("dump")).cannot("create the dump")?;
     layers::cover_root(name, &plan.service(name)?.1)?;
-    Server::start(plan, name)?.finish_with("dump the data", DUMP, Stdio::null(), file.into())?;
+    let server = Server::start(plan, name)?;
+    server.run(DUMP, Stdio::null(), file.into()).cannot("dump the data")?;
+    server.stop()?;
     layers::unmount(name)?;
-    for (file, _) in SETTINGS.iter().filter(|(it, _)| is_plain_file(&directory.join(it))) {
-        as_owner_of(&directory, || fs::read(directory.join(file)))
-            .and_then(|it| fs::write(work.join(file), it))
-            .cannot(format_args!("copy {file}"))?;
+    for file in as_owner_of(&directory, || settings_in(&directory)).cannot("list the settings")? {
+        as_owner_of(&directory, || fs::read(directory.join(&file)))
+            .and_then(|it| fs::write(work.join(&file), it))
+            .cannot(format_args!("copy {}", file.display()))?;
     }
     record::store(&work.join("origin").to_string_lossy(), &directory)?;
     commit(&work, &pending(name))
@@ -149,14 +153,15 @@ fn load(plan: &Plan, name: &str, directory: &Path) -> Result<()> {
         }
     }
     let file = File::open(work.join("dump")).cannot("open the dump")?;
-    Server::start(plan, name)?.finish_with("load the data", LOAD, file.into(), Stdio::null())?;
-    let owner = volumes::owner_of(&data_directory(plan, name)?).cannot("find the new data")?;
-    for (old, new) in SETTINGS.iter().filter(|(it, _)| work.join(it).exists()) {
-        let copy = |it: Vec<u8>| volumes::replace_file(&directory.join(new), &it, 0o600, owner);
-        fs::read(work.join(old)).and_then(copy).cannot(format_args!("copy {old}"))?;
-    }
-    let (path, image) = receipt(plan, name);
-    write(&path, image)?;
+    let server = Server::start(plan, name)?;
+    server.run(LOAD, file.into(), Stdio::null()).cannot("load the data")?;
+    // An entrypoint can choose another directory than `PGDATA`.
+    let directory = place_of(plan, name, server.query("SHOW data_directory")?.trim_end())?;
+    let known = server.query("SHOW ALL")?;
+    server.stop()?;
+    copy_settings(&work, &directory, &known).cannot("copy the settings")?;
+    let (path, content) = receipt(plan, name);
+    write(&path, content)?;
     commit(&work, &done).and_then(|()| remove(&done))
 }
 
@@ -164,8 +169,47 @@ fn as_owner_of<T>(directory: &Path, work: impl FnOnce() -> io::Result<T>) -> io:
     volumes::as_owner(volumes::owner_of(directory)?, work)
 }
 
-fn is_plain_file(path: &Path) -> bool {
-    path.symlink_metadata().is_ok_and(|it| it.is_file())
+/// Returns the names of the plain files with [`SETTINGS`].
+fn settings_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = PathBuf::from(entry.file_name());
+        let is_setting = name.extension().is_some_and(|it| SETTINGS.iter().any(|own| it == *own));
+        if is_setting && entry.file_type()?.is_file() {
+            names.push(name);
+        }
+    }
+    Ok(names)
+}
+
+/// Gives the new directory the settings of the old one. `known` has a row for each one of the new server.
+fn copy_settings(from: &Path, to: &Path, known: &str) -> io::Result<()> {
+    let owner = volumes::owner_of(to)?;
+    for name in settings_in(from)? {
+        let (mut content, path) = (fs::read(from.join(&name))?, to.join(&name));
+        if name == Path::new(MAIN_SETTINGS) {
+            let copy = path.with_added_extension("before-conversion");
+            volumes::replace_file(&copy, &content, 0o600, owner)?;
+            let kept = usable_settings(&String::from_utf8_lossy(&content), known);
+            content = [as_owner_of(to, || fs::read(&path))?, kept.into()].concat();
+        }
+        volumes::replace_file(&path, &content, 0o600, owner)?;
+    }
+    Ok(())
+}
+
+/// Returns the lines of [`MAIN_SETTINGS`] with a known setting, with that of an extension, or with an `include`.
+fn usable_settings(text: &str, known: &str) -> String {
+    let known = known.to_lowercase();
+    let known = known.lines().filter_map(|row| Some(row.split_once('|')?.0));
+    let known: Vec<_> = known.filter(|it| !LOCATIONS.contains(it)).collect();
+    let is_usable = |line: &&str| {
+        let name = line.split([' ', '\t', '=', '#']).next().unwrap_or_default().to_lowercase();
+        name.contains('.') || name.starts_with("include") || known.contains(&name.as_str())
+    };
+    let lines: Vec<_> = text.lines().map(str::trim).filter(is_usable).collect();
+    format!("\n# The settings from before the conversion.\n{}\n", lines.join("\n"))
 }
 
 /// Renames a directory of [`PENDING`] when all earlier writes are durable.
@@ -201,8 +245,8 @@ impl<'a> Server<'a> {
         Ok(server)
     }
 
-    /// Runs a fixed script beside the server. The error is its first one.
-    fn run(&self, script: &str, input: Stdio, output: Stdio) -> Result<()> {
+    /// Runs a fixed script beside the server. Returns its output if that is piped, or its first error.
+    fn run(&self, script: &str, input: Stdio, output: Stdio) -> Result<String> {
         let words = ["/bin/sh", "-c", &format!("{LOGIN}{script}")].map(str::to_owned);
         let file = folder_of(self.name).join("client.json");
         write(&file, self.bundle.process(&words, None, &[], false)?.to_string())?;
@@ -211,12 +255,18 @@ impl<'a> Server<'a> {
         let ended = crun.stderr(Stdio::piped()).output().cannot("run `crun`")?;
         let text = String::from_utf8_lossy(&ended.stderr);
         let why = text.lines().find(|it| it.to_lowercase().contains("error")).unwrap_or(&text);
-        ended.status.success().then_some(()).ok_or_else(|| super::output::summary(why))
+        let output = || String::from_utf8_lossy(&ended.stdout).into_owned();
+        ended.status.success().then(output).ok_or_else(|| super::output::summary(why))
     }
 
-    /// Runs a script, and shuts the server down.
-    fn finish_with(mut self, work: &str, script: &str, input: Stdio, output: Stdio) -> Result<()> {
-        self.run(script, input, output).cannot(work)?;
+    /// Returns the rows of a fixed query.
+    fn query(&self, sql: &str) -> Result<String> {
+        let script = format!(r#"psql --no-password --no-psqlrc -At --command "{sql}" postgres"#);
+        self.run(&script, Stdio::null(), Stdio::piped()).cannot("query the new server")
+    }
+
+    /// Shuts the server down.
+    fn stop(mut self) -> Result<()> {
         crun().args(["kill", self.name, "INT"]).status().cannot("run `crun`")?;
         self.crun.wait().map(drop).cannot("wait for `crun`")
     }
@@ -226,5 +276,38 @@ impl Drop for Server<'_> {
     fn drop(&mut self) {
         let _has_ended = crun().args(["kill", self.name, "KILL"]).stderr(Stdio::null()).status();
         let _ = self.crun.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn conversion_hides_the_init_scripts_of_the_project_and_of_the_image() {
+        let script =
+            json!({"kind": "project", "source": "a", "target": format!("{INIT_SCRIPTS}/a")});
+        let service = serde_json::from_value(json!({"image": "postgis", "mounts": [script]}));
+        let plan = isolated(&Plan::default(), "db", &service.unwrap());
+        let empty = ServiceMount::new(MountKind::Tmpfs, String::new(), INIT_SCRIPTS.into());
+        assert_eq!(plan.app.services["db"].mounts, [empty]);
+    }
+
+    #[test]
+    fn new_directory_gets_the_certificates_and_the_settings_that_its_server_has() {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let before = "#ssl = off\n ssl=on\nTimeZone 'CET'\ndropped = 1 # a.b\nvchord.probes = 2\n";
+        for (name, content) in [(MAIN_SETTINGS, before), ("server.key", "key"), ("dump", "")] {
+            fs::write(old.path().join(name), content).unwrap();
+        }
+        fs::write(new.path().join(MAIN_SETTINGS), "added = 1").unwrap();
+        copy_settings(old.path(), new.path(), "added|1|\nssl|off|\nTimeZone|UTC|\n").unwrap();
+        let read = |name| fs::read_to_string(new.path().join(name)).ok();
+        let text = read(MAIN_SETTINGS).unwrap();
+        let active: Vec<_> = text.lines().filter(|it| !it.starts_with('#')).collect();
+        assert_eq!(active, ["added = 1", "ssl=on", "TimeZone 'CET'", "vchord.probes = 2"]);
+        assert_eq!([read("server.key"), read("dump")], [Some("key".to_owned()), None]);
     }
 }
