@@ -165,7 +165,8 @@ async fn serve_clients(it: &ProxyLab, printed: &str) -> anyhow::Result<()> {
 }
 
 async fn guard_names(it: &ProxyLab) -> anyhow::Result<()> {
-    let forged = "-H 'Remote-User: root' -H 'Remote_User: root' -H 'X_Forwarded_For: root' -H 'Forwarded: for=root'";
+    let forged = "-H 'Remote-User: root' -H 'Remote_User: root' -H 'Remote.User: root' \
+        -H 'Remote~User: root' -H 'X_Forwarded.For: root' -H 'Forwarded: for=root'";
     for (machine, address, request, expected) in [
         ("internet", PUBLIC, "https://login.home.test/", "Forbidden"),
         ("internet", &format!("[{ADDRESS6}]"), "https://login.home.test/", "Forbidden"),
@@ -315,7 +316,7 @@ async fn reach_tls_backend(it: &ProxyLab) -> anyhow::Result<()> {
 x-scrap: {policy: test, resources: {disk: 64MiB}}
 services:
   web:
-    image: traefik:v3.7
+    image: traefik:v3
     command: --global.checkNewVersion=false --entryPoints.s.address=:443 --entryPoints.s.http.tls=true --ping.entryPoint=s
     x-scrap: [{host: a.home.test, port: 443, scheme: https}, {host: b.home.test, port: 443, scheme: passthrough}]
 ";

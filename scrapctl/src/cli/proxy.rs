@@ -84,7 +84,7 @@ pub(crate) struct ProxyCreateArgs {
     /// Policy for copies and failover; by default a new one, `proxy`, which fails over at once
     #[arg(long, value_name = "POLICY", add = complete::name(names::POLICY))]
     pub(crate) policy: Option<Name>,
-    /// Image of Traefik 3; by default docker.io/library/traefik:v3.7
+    /// Image of Traefik 3; by default docker.io/library/traefik:v3
     #[arg(long, value_name = "IMAGE")]
     pub(crate) image: Option<String>,
     /// Name of its grain; by default `proxy`

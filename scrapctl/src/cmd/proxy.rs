@@ -21,8 +21,8 @@ use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::routes as render;
 
-/// The tag gets the corrections of this version with `scrapctl update`.
-const IMAGE: &str = "docker.io/library/traefik:v3.7";
+/// Updates keep the tag, and Traefik supports each minor version only for some months.
+const IMAGE: &str = "docker.io/library/traefik:v3";
 /// The default name of the grain, and the name of its policy.
 const NAME: &str = "proxy";
 const CREATE: &str = "scrapctl proxy create --domain DOMAIN";

@@ -52,8 +52,9 @@ pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io:
     let inside = format!("{}/{FOLDER}", app::INSIDE);
     // It has no files before its first start.
     let tree = FileTree::open(&local.host.datasets.path(grain), true).ok();
-    plan.guarded =
-        traefik::configure(service, &spec, &inside, |file| stores::read(tree.as_ref()?, file));
+    let image = plan.images.get(PROXY_SERVICE).map(|it| it.config.clone()).unwrap_or_default();
+    let read = |file: &str| stores::read(tree.as_ref()?, file);
+    plan.guarded = traefik::configure(service, &image, &spec, &inside, read);
     plan.secret_variables = traefik::secret_variables(&spec);
     plan.shared = vec![inside];
     if !std::mem::take(&mut plan.secrets).is_empty() {

@@ -52,6 +52,10 @@ const IDENTITY: [&str; 19] = [
     "X-Authentik-Uid",
     "X-Authentik-Jwt",
 ];
+/// The signs in the name of a header that CGI programs can take for `-`. PHP does so with the first three.
+const SIGNS: &str = "-_.!#$%&'*+^`|~";
+/// The first version of Traefik that can remove all headers with such signs. Older ones reject the option.
+const REMOVES_ALIASES: [u32; 3] = [3, 7, 12];
 const OPTIONS: [&str; 13] = [
     "--global.checkNewVersion=false",
     "--global.sendAnonymousUsage=false",
@@ -79,10 +83,11 @@ pub(crate) enum Certificates<'a> {
     Other(Option<&'a Name>),
 }
 
-/// Adds the static configuration to the service. `folder` has the routes. Returns the files with the certificates, as
-/// paths below the volumes. `read` takes such a path.
+/// Adds the static configuration to the service. `image` is the configuration of its image, and `folder` has the routes.
+/// Returns the files with the certificates, as paths below the volumes. `read` takes such a path.
 pub(super) fn configure(
     service: &mut Service,
+    image: &Value,
     spec: &ProxySpec,
     folder: &str,
     read: impl Fn(&str) -> Option<Value>,
@@ -94,6 +99,10 @@ pub(super) fn configure(
         RESOLVERS.map(|it| CertificateStore::choose(it, server, |file| read(&path(file)?)));
     let mut options: Vec<String> = OPTIONS.map(str::to_owned).into();
     options.push(format!("--providers.file.directory={folder}"));
+    if version_of(image).as_slice() >= REMOVES_ALIASES.as_slice() {
+        let option = |name| format!("--entryPoints.{name}.http.aliasHeadersStrategy=delete");
+        options.extend([WEB, SECURE].map(option));
+    }
     if let Some(acme) = &spec.acme {
         options.extend(resolver_options(acme, &stores));
         for (variable, secret) in acme.dns.iter().flat_map(|dns| &dns.secrets) {
@@ -104,6 +113,13 @@ pub(super) fn configure(
     options.extend(service.command.take().unwrap_or_default());
     service.command = Some(options);
     stores.iter().filter_map(|it| path(&it.file)).collect()
+}
+
+/// Returns the numbers of the version that an image states.
+fn version_of(image: &Value) -> Vec<u32> {
+    let label = image.pointer("/config/Labels/org.opencontainers.image.version");
+    let version = label.and_then(Value::as_str).unwrap_or_default().trim_start_matches('v');
+    version.split(['.', '-']).map_while(|it| it.parse().ok()).collect()
 }
 
 /// Returns the variables that need the content of their secret, instead of its path.
@@ -178,11 +194,21 @@ fn name_of(kind: &str, host: &HostName) -> String {
     format!("scrap-{kind}-{}", host.as_str().replace('.', "_"))
 }
 
-/// Returns all spellings of a header with `-` and `_`. PHP and other CGI programs do not distinguish them.
+/// Returns the spellings of a header that CGI programs do not distinguish, for a Traefik that passes them. With several
+/// dashes, all [`SIGNS`] would give thousands.
 fn spellings(header: &str) -> Vec<String> {
-    let Some((first, rest)) = header.split_once('-') else { return vec![header.to_owned()] };
-    let join = |rest: String| ['-', '_'].map(|sign| format!("{first}{sign}{rest}"));
-    spellings(rest).into_iter().flat_map(join).collect()
+    let signs = SIGNS.chars().take(if header.matches('-').count() > 1 { 3 } else { SIGNS.len() });
+    let mut parts = header.split('-');
+    let first = Vec::from_iter(parts.next().map(str::to_owned));
+    parts.fold(first, |starts, part| {
+        let join = |start: String| signs.clone().map(move |sign| format!("{start}{sign}{part}"));
+        starts.into_iter().flat_map(join).collect()
+    })
+}
+
+/// Returns a regular expression for each spelling of each header of [`IDENTITY`].
+fn identity_pattern() -> String {
+    format!("(?i)^({})$", IDENTITY.join("|").replace('-', "[^a-z0-9]"))
 }
 
 impl Builder<'_> {
@@ -271,7 +297,8 @@ impl Builder<'_> {
         let scheme = if login.rule.scheme == Scheme::Https { "https" } else { "http" };
         let settings = json!({
             "address": format!("{scheme}://{}{path}", self.address(login)?),
-            "authResponseHeaders": IDENTITY,
+            // Traefik removes the headers of the client that match, and copies those of the login service.
+            "authResponseHeadersRegex": identity_pattern(),
             "trustForwardHeader": false,
             "maxResponseBodySize": 1 << 20,
             "tls": {"insecureSkipVerify": true},
@@ -339,5 +366,34 @@ impl Builder<'_> {
         let rule = format!("HostRegexp(`^{}$`)", host.as_str().replace('.', "[.]"));
         let router = json!({"rule": rule, "entryPoints": [SECURE], "middlewares": ["scrap-misdirected"], "service": "noop@internal", "tls": {}});
         self.add(["http", "routers"], &name_of("misdirected", host), router);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn traefik_removes_all_aliases_if_its_version_can() {
+        for (version, options) in
+            [("v3.7.11", 0), ("v3.7.12", 2), ("v3.10.0-rc.1", 2), ("v3.6.26", 0), ("", 0)]
+        {
+            let image =
+                json!({"config": {"Labels": {"org.opencontainers.image.version": version}}});
+            let mut service = serde_json::from_value(json!({"image": "traefik"})).unwrap();
+            let spec = serde_json::from_value(json!({})).unwrap();
+            configure(&mut service, &image, &spec, "/routes", |_| None);
+            let all = service.command.unwrap().join(" ");
+            assert_eq!(all.matches(".aliasHeadersStrategy=delete").count(), options, "{version}");
+        }
+    }
+
+    #[test]
+    fn routes_remove_the_aliases_of_identity_headers() {
+        let all: Vec<_> = IDENTITY.into_iter().flat_map(spellings).collect();
+        for alias in ["Remote-User", "Remote.User", "Remote~Email", "X.Auth_Request-User"] {
+            assert!(all.iter().any(|it| it == alias), "{alias}");
+        }
+        assert!(all.len() < 400, "each request pays for {} names", all.len());
     }
 }

@@ -34,7 +34,7 @@ export function newPolicy(backup?: Schemas['BackupPolicy'] | null): Schemas['Pol
 
 export function newSpec(network: string): Spec {
   const service: Schemas['Service'] = {
-    image: 'docker.io/library/traefik:v3.7',
+    image: 'docker.io/library/traefik:v3',
     mounts: [{ kind: 'volume', source: 'certificates', target: '/data' }],
     network: { mode: 'grain' },
     process: { capDrop: ['ALL'], noNewPrivileges: true },
