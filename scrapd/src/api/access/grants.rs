@@ -1,11 +1,14 @@
-//! Checks who may give a grain a part of a node, or a volume. Every change passes this check, whichever route it takes.
+//! Checks who may give a grain a part of a node, a volume, or a name that protects others. Every change passes this
+//! check, whichever route it takes.
 
+use reqwest::Url;
 use scrap_decide::state::cluster::Cluster;
 use scrap_schema::access::Role;
 use scrap_schema::command::{ApplyItem, BackupCommand, Command, GrainDefinition};
 use scrap_schema::problem::Code;
-use scrap_schema::spec::GrainSpec;
+use scrap_schema::spec::{GrainSpec, HostName};
 
+use super::oidc::Login;
 use super::principal::Principal;
 use crate::api::request::error::{ApiError, ApiResult};
 use crate::api::view;
@@ -13,28 +16,32 @@ use crate::api::view;
 /// Checks the specs in a command.
 ///
 /// # Errors
-/// If one adds a device, a directory, a dataset or a name of the dashboard and the client is no admin, or a volume that
-/// the client may not see. Also if it lacks the values that are hidden from viewers.
+/// If one adds a device, a directory, a dataset, a name of the dashboard or a reserved name and the client is no admin, or
+/// a volume that the client may not see. Also if it lacks the values that are hidden from viewers.
 pub(crate) fn check_grants(
     cluster: &Cluster,
+    login: Option<&Login>,
     principal: &Principal,
     command: &Command,
 ) -> ApiResult<()> {
+    let issuer = login.and_then(|it| Url::parse(&it.config().issuer).ok());
+    let check = |wanted: &GrainSpec, has: Option<&GrainSpec>| {
+        check_spec(cluster, principal, wanted, has)?;
+        check_names(cluster, principal, wanted, has, issuer.as_ref().and_then(Url::host_str))
+    };
     let check_named = |GrainDefinition { name, spec, .. }: &GrainDefinition| {
-        check(cluster, principal, spec, cluster.grain_named(name).map(|it| &it.spec))
+        check(spec, cluster.grain_named(name).map(|it| &it.spec))
     };
     match command {
         Command::UpdateGrain { grain, spec, .. } => {
-            check(cluster, principal, spec, cluster.grains.get(grain).map(|it| &it.spec))
+            check(spec, cluster.grains.get(grain).map(|it| &it.spec))
         }
         Command::CreateGrain { definition, .. }
         | Command::StartOperation { definition: Some(definition), .. } => {
-            check(cluster, principal, &definition.spec, None)
+            check(&definition.spec, None)
         }
         Command::Backup(command) => match &**command {
-            BackupCommand::Restore { definition: Some(it), .. } => {
-                check(cluster, principal, &it.spec, None)
-            }
+            BackupCommand::Restore { definition: Some(it), .. } => check(&it.spec, None),
             _ => Ok(()),
         },
         Command::Apply { items, .. } => items.iter().try_for_each(|item| match item {
@@ -45,7 +52,33 @@ pub(crate) fn check_grants(
     }
 }
 
-fn check(
+/// Reserves the names of login services and of the identity provider for admins, also while no grain has them. Their
+/// holder decides who gets access to other grains, or to the cluster.
+fn check_names(
+    cluster: &Cluster,
+    principal: &Principal,
+    wanted: &GrainSpec,
+    has: Option<&GrainSpec>,
+    provider: Option<&str>,
+) -> ApiResult<()> {
+    let is_reserved = |host: &&HostName| {
+        let mut rules = cluster.grains.values().flat_map(|it| &it.program().ingress);
+        provider == Some(host.as_str()) || rules.any(|it| it.auth.as_ref() == Some(host))
+    };
+    let is_new = |host: &&HostName| has.is_none_or(|it| it.hosts().all(|old| old != *host));
+    match wanted.hosts().filter(is_new).find(is_reserved) {
+        Some(host) if principal.authorize(Role::Admin).is_err() => {
+            let who = &principal.who;
+            let detail = format!("{who} is no admin, and the name {host} is reserved for a login");
+            Err(ApiError::new(Code::Forbidden, detail).hint(
+                "choose another name, or let an admin add it; later changes by others keep it",
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check_spec(
     cluster: &Cluster,
     principal: &Principal,
     wanted: &GrainSpec,

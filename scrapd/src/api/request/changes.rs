@@ -86,7 +86,8 @@ impl Api {
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> ApiResult<Result<Outcome, Refusal>> {
-        self.read(|cluster| check_grants(cluster, &request.principal, &command))?;
+        let login = self.daemon.login.as_ref();
+        self.read(|cluster| check_grants(cluster, login, &request.principal, &command))?;
         if !self.read(|cluster| is_exempt_from_rate_limit(cluster, &command)) {
             self.daemon.limits.count_change(&request.principal)?;
         }

@@ -66,3 +66,25 @@ async fn limited_token_cannot_add_a_tunnel() {
     let (status, text) = send_as(&lab, &limited, "POST", "/v1/grains", &grain).await;
     assert!(status == 403 && text.contains("may not set `tunnel`"), "{text}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_admin_gives_away_the_name_of_a_login_service() {
+    let lab = Lab::one().await;
+    let operator = token(&lab, "ops", "operator", json!({})).await;
+    let apply = async |body: &Value| send_as(&lab, &operator, "POST", "/v1/apply", body).await;
+    let grain = |name, rule: Value| {
+        let app = json!({"services": {"web": {"image": "web", "network": {"mode": "grain"}}}});
+        manifest("Grain", name, &json!({"app": app, "network": {"name": "lan"}, "ingress": [rule]}))
+    };
+    let network = manifest("Network", "lan", &json!({"v4": "10.9.0.1-10.9.0.9"}));
+    lab.post("/v1/apply", &network.to_string()).await.ok(200);
+    let guarded = grain("web", json!({"port": 80, "host": "web.test", "auth": "login.test"}));
+    let (status, text) = apply(&guarded).await;
+    assert_eq!(status, 200, "{text}");
+    let mut login = grain("login", json!({"port": 80, "host": "login.test", "authPath": "/a"}));
+    let (status, text) = apply(&login).await;
+    assert!(status == 403 && text.contains("login.test is reserved"), "{text}");
+    lab.post("/v1/apply", &login.to_string()).await.ok(200);
+    login["spec"]["ingress"][0]["authPath"] = json!("/b");
+    assert_eq!(apply(&login).await.0, 200);
+}

@@ -59,7 +59,7 @@ pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     let items: Vec<ApplyItem> = manifests.into_iter().map(to_apply_item).collect();
     let keep_until = clock::wall() + TRASH_KEPT;
     let command = Command::Apply { items: items.clone(), prune, keep_until, unchanged_after };
-    check_grants(&before, &request.principal, &command)?;
+    check_grants(&before, api.daemon.login.as_ref(), &request.principal, &command)?;
     let (after, expected) = dry_run(&before, command.clone());
     if let Some(refusal) = api.with_view_input(|input| sync_refusal(input, &after)) {
         return Err(refused(refusal));
