@@ -33,6 +33,14 @@ pub(crate) struct Descriptor {
     pub(crate) digest: String,
     pub(crate) size: Option<u64>,
     pub(crate) platform: Option<ImagePlatform>,
+    annotations: Option<Annotations>,
+}
+
+#[derive(Deserialize)]
+struct Annotations {
+    /// The image that a signature or an attestation belongs to, in an archive of containerd.
+    #[serde(rename = "io.containerd.manifest.subject")]
+    subject: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -68,6 +76,7 @@ impl Document {
 impl Descriptor {
     pub(crate) fn is_attestation(&self) -> bool {
         self.platform.as_ref().is_some_and(|it| it.architecture == "unknown")
+            || self.annotations.as_ref().is_some_and(|it| it.subject.is_some())
     }
 
     /// Returns the digest and the size.

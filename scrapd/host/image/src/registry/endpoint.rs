@@ -32,6 +32,8 @@ const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
 const NETWORK: &str = "check that the registry runs, and that this node can reach it";
 /// The hint for a temporary fault of the server. Such a request is repeated.
 const UNAVAILABLE: &str = "the registry has a fault: try again later, or use a mirror";
+/// The hint for a rate limit that can end within [`PAUSES_MS`]. Such a request is repeated.
+const LIMITED: &str = "try again later, or use a login or a mirror";
 const STALLED: &str = "check the network and the firewall between this node and the registry";
 const TRUST: &str = "copy the certificate of its CA, or its self-signed one, to /usr/local/share/ca-certificates/NAME.crt on each node, and run `update-ca-certificates`";
 /// Hints for errors of `rustls`, by a part of their text. The first match applies.
@@ -81,7 +83,7 @@ pub(super) async fn pause_after(failures: usize) -> bool {
 }
 
 fn is_temporary(error: &ImageError) -> bool {
-    matches!(error.hint.as_deref(), Some(NETWORK | UNAVAILABLE))
+    matches!(error.hint.as_deref(), Some(NETWORK | UNAVAILABLE | LIMITED))
 }
 
 pub(super) struct Endpoint {
@@ -105,6 +107,12 @@ enum Credential {
     Login(String),
     /// A token, and the time at which it expires.
     Token(String, Instant),
+}
+
+/// Adds `/v2` to a base URL, unless its path has this part. Harbor expects the name of a project after it.
+fn api_root(base: &str) -> String {
+    let has_version = base.split('/').skip(3).any(|it| it == "v2");
+    format!("{}{}", base.trim_end_matches('/'), if has_version { "" } else { "/v2" })
 }
 
 /// Returns the scheme, the host and the port.
@@ -160,8 +168,7 @@ impl Endpoint {
 
     async fn send(&self, query: &Query) -> Result<Response> {
         let Query { kind, name, .. } = query;
-        let own =
-            format!("{}/v2/{}/{kind}/{name}", self.base.trim_end_matches('/'), self.repository);
+        let own = format!("{}/{}/{kind}/{name}", api_root(&self.base), self.repository);
         let own = Url::parse(&own).map_err(|error| {
             ImageError::caused("the address is invalid", &error)
                 .with_hint("write it as `https://HOST` or `https://HOST:PORT`")
@@ -267,7 +274,6 @@ impl Endpoint {
         let status = response.status();
         let wait = response.headers().get(RETRY_AFTER);
         let wait = wait.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
-        let wait = wait.map_or_else(|| "later".to_owned(), |seconds| format!("in {seconds} s"));
         let (why, hint) = match status.as_u16() {
             401 | 403 => {
                 let hint = match &self.login {
@@ -282,7 +288,12 @@ impl Endpoint {
             ),
             429 => (
                 "the registry limits the number of pulls",
-                format!("try again {wait}, or use a login or a mirror"),
+                match wait {
+                    Some(wait @ 6..) => {
+                        format!("try again in {wait} s, or use a login or a mirror")
+                    }
+                    _ => LIMITED.to_owned(),
+                },
             ),
             408 | 500 | 502..=504 => ("the request failed", UNAVAILABLE.to_owned()),
             _ => ("the request failed", OPERATOR.to_owned()),

@@ -231,7 +231,9 @@ async fn only_temporary_faults_are_repeated() {
         (reply(200, "content-length: 99", "{"), 1, 2, true),
         (reply(502, "", ""), 9, 5, false),
         (reply(404, "", ""), 1, 1, false),
-        (reply(429, "", ""), 1, 1, false),
+        (reply(429, "", ""), 2, 3, true),
+        (reply(429, "retry-after: 1", ""), 1, 2, true),
+        (reply(429, "retry-after: 3600", ""), 1, 1, false),
     ] {
         let (count, text) = (AtomicUsize::new(0), fault.clone());
         let is_due = move || count.fetch_add(1, Ordering::Relaxed) < times;
@@ -297,6 +299,29 @@ async fn next_page_of_tags_is_the_one_that_link_names() {
     let tags = registry(":1.0.0", &[&server.url], None).newer_tags().await.unwrap();
     assert_eq!(tags, ["1.0.1", "1.1.0", "2.0.0"]);
     assert_eq!(server.count("GET"), 3);
+}
+
+#[tokio::test]
+async fn list_of_tags_is_read_to_its_end_or_fails() {
+    for (pages, expected) in [(55, Some(vec!["1.55".to_owned()])), (usize::MAX, None)] {
+        let count = AtomicUsize::new(1);
+        let server = serve(move |_| {
+            let page = count.fetch_add(1, Ordering::Relaxed);
+            let link = if page < pages { "link: <list>; rel=next" } else { "" };
+            reply(200, link, &format!(r#"{{"tags":["1.{page}"]}}"#))
+        })
+        .await;
+        assert_eq!(registry(":1.0", &[&server.url], None).newer_tags().await.ok(), expected);
+    }
+}
+
+#[tokio::test]
+async fn path_of_a_mirror_comes_before_or_after_the_version() {
+    for (base, expected) in [("/hub/", "/hub/v2/team/app/"), ("/v2/hub", "/v2/hub/team/app/")] {
+        let server = serve(content).await;
+        pull(&[&format!("{}{base}", server.url)], None).await.unwrap();
+        assert_eq!(server.count(&format!("GET {expected}")), server.count("GET "), "{base}");
+    }
 }
 
 #[tokio::test]

@@ -272,6 +272,15 @@ fn import_reads_a_compressed_layout_with_several_tags() {
     assert!(store.blob(&hash(b"unused")).is_err() && partial_files(&store) == 0);
 }
 
+#[test]
+fn import_skips_the_signatures_of_an_image() {
+    let ((_folder, store), mut blobs) = (store(), Blobs::default());
+    let index = blobs.index(&["linux/amd64"]);
+    let mut signature = blobs.json(&json!({"layers": []}));
+    signature["annotations"] = json!({"io.containerd.manifest.subject": name(&index)});
+    assert_eq!(store.import(pack(&blobs.layout(&[&index, &signature]))), Ok(name(&index)));
+}
+
 fn saved_by_docker(layer: &[u8], stated: &Digest) -> Vec<(String, Vec<u8>)> {
     let config = json!({ "architecture": "amd64", "rootfs": { "diff_ids": [stated, stated] } });
     let manifest = json!([{ "Config": "c.json", "Layers": ["1/layer.tar", "2/layer.tar"] }]);
