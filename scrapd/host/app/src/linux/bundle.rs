@@ -25,8 +25,8 @@ const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MK
 const MASKED: &str = "/proc/acpi /proc/asound /proc/interrupts /proc/kcore /proc/keys /proc/latency_stats \
     /proc/sched_debug /proc/scsi /proc/timer_list /proc/timer_stats /sys/devices/virtual/powercap /sys/firmware";
 const CPUS: &str = "/sys/devices/system/cpu";
-const READ_ONLY: [&str; 5] =
-    ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+const READ_ONLY: [&str; 4] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sysrq-trigger"];
+const SYSCTLS: &str = "/proc/sys";
 const RESOURCES: [(&str, Resource); 16] = [
     ("as", Resource::As),
     ("core", Resource::Core),
@@ -85,12 +85,11 @@ impl<'a> Bundle<'a> {
         let mut linux = json!({
             "namespaces": namespaces,
             "maskedPaths": masked_paths(),
-            "readonlyPaths": READ_ONLY,
+            "readonlyPaths": read_only_paths(&service.process)?,
             // A device can be mounted while the service runs.
             "rootfsPropagation": if devices.is_empty() { "rprivate" } else { "rslave" },
         });
-        // Such a service is `privileged`, and has only the filter of the grain.
-        if !service.process.cap_add.iter().any(|it| it == "ALL")
+        if !is_privileged(&service.process)
             && let Some(linux) = linux.as_object_mut()
         {
             linux.insert("seccomp".to_owned(), seccomp::filter(&capabilities(&service.process).0));
@@ -177,6 +176,24 @@ impl<'a> Bundle<'a> {
     }
 }
 
+/// Returns whether a service gets what its grain has: all system calls, the sysctls of its network, and its cgroups.
+fn is_privileged(process: &ServiceProcess) -> bool {
+    process.cap_add.iter().any(|it| it == "ALL")
+}
+
+fn read_only_paths(process: &ServiceProcess) -> Result<Vec<PathBuf>> {
+    let mut paths = Vec::from(READ_ONLY.map(PathBuf::from));
+    if is_privileged(process) {
+        for entry in std::fs::read_dir(SYSCTLS).cannot("list the sysctls")? {
+            let path = entry.cannot("list the sysctls")?.path();
+            paths.extend(Some(path).filter(|it| !it.ends_with("net")));
+        }
+    } else {
+        paths.push(SYSCTLS.into());
+    }
+    Ok(paths)
+}
+
 fn masked_paths() -> Vec<PathBuf> {
     // The counters of throttling are a side channel.
     let cpus = std::fs::read_dir(CPUS).into_iter().flatten().flatten();
@@ -236,4 +253,20 @@ fn resource_limits(process: &ServiceProcess) -> (Vec<Value>, Vec<String>) {
     let unknown = process.ulimits.keys().filter(|it| !RESOURCES.iter().any(|(name, _)| name == it));
     notices.extend(unknown.map(|name| format!("runs without the unknown limit `{name}`")));
     (limits, notices)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_privileged_service_can_write_sysctls_and_only_those_of_its_network() {
+        for (capability, expected) in [("ALL", [true, false]), ("NET_ADMIN", [false, false])] {
+            let process = ServiceProcess { cap_add: vec![capability.into()], ..Default::default() };
+            let paths = read_only_paths(&process).unwrap();
+            let is_writable = |file| !paths.iter().any(|it| Path::new(file).starts_with(it));
+            let files = ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/kernel/core_pattern"];
+            assert_eq!(files.map(is_writable), expected, "{capability}");
+        }
+    }
 }

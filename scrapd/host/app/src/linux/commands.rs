@@ -66,6 +66,7 @@ pub(super) fn run(name: &str) -> Result<ExitCode> {
 /// Writes the bundle of a service, and connects its network. Returns the result of [`crun_run`].
 fn prepare(plan: &Plan, name: &str, process: Option<&Value>) -> Result<Command> {
     Bundle::new(plan, name)?.write(process)?;
+    limits::reset(name);
     if network::namespace_owner(name, plan.service(name)?.0) == Some(name) {
         network::connect(&plan.app, name)?;
     }

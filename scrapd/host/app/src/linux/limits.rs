@@ -37,8 +37,30 @@ pub(super) fn create(service: &str, process: &ServiceProcess) {
 
 /// Removes the cgroups of a service that does not run. One that is still busy keeps its limits until they are set again.
 pub(super) fn remove(service: &str) {
+    reset(service);
     for hierarchy in hierarchies().unwrap_or_default() {
         let _ = fs::remove_dir(cgroup_of(&hierarchy, service));
+    }
+}
+
+/// Removes what a privileged service has created in its cgroups, such as those of its own containers. It does not run.
+pub(super) fn reset(service: &str) {
+    for hierarchy in hierarchies().unwrap_or_default() {
+        let own = cgroup_of(&hierarchy, service);
+        remove_children(&own);
+        let file = own.join("cgroup.subtree_control");
+        for controller in fs::read_to_string(&file).unwrap_or_default().split_whitespace() {
+            let _is_still_in_use = fs::write(&file, format!("-{controller}"));
+        }
+    }
+}
+
+/// The maximum length of a path limits the depth.
+fn remove_children(cgroup: &Path) {
+    let entries = fs::read_dir(cgroup).into_iter().flatten().flatten();
+    for child in entries.map(|it| it.path()).filter(|it| it.is_dir()) {
+        remove_children(&child);
+        let _is_still_in_use = fs::remove_dir(child);
     }
 }
 
@@ -111,9 +133,15 @@ pub(super) fn oom_kills(service: &str) -> u64 {
 /// Moves this process into the cgroups of a service. The programs of crun stay in the cgroups of their caller.
 pub(super) fn enter(service: &str) -> Result<()> {
     for hierarchy in hierarchies().cannot("find the cgroups of the grain")? {
-        let file = cgroup_of(&hierarchy, service).join("cgroup.procs");
-        if file.exists() {
-            fs::write(&file, "0").cannot(format_args!("enter the cgroup {}", file.display()))?;
+        let own = cgroup_of(&hierarchy, service);
+        // A privileged service can enable controllers for children. Then only these can have processes.
+        let has_children =
+            fs::read(own.join("cgroup.subtree_control")).is_ok_and(|it| it.len() > 1);
+        let cgroup = if has_children { own.join("exec.scope") } else { own.clone() };
+        if own.exists() {
+            fs::create_dir_all(&cgroup)
+                .and_then(|()| fs::write(cgroup.join("cgroup.procs"), "0"))
+                .cannot(format_args!("enter the cgroup {}", cgroup.display()))?;
         }
     }
     Ok(())

@@ -67,6 +67,7 @@ async fn service_has_its_limits_and_permissions() {
     let bench = AppBench::new(json!({
         "one": {"command": script(IDLE), "process": process},
         "free": {"command": script(IDLE), "process": {"cpu": 0.5}},
+        "privileged": {"command": script(IDLE), "process": {"capAdd": ["ALL"], "pids": 30}},
     }))
     .await;
     bench.start_and_wait(1).await;
@@ -89,5 +90,13 @@ async fn service_has_its_limits_and_permissions() {
     let raise = "cd /sys/fs/cgroup; for it in memory.max memory/memory.limit_in_bytes; \
         do test -w $it && exit 1; done; true";
     assert_eq!(bench.lxc.run_inside(&["sh", "-c", raise]).await.1, Some(0));
+    let change = "exec 2>&-; echo 1 >/proc/sys/net/ipv4/ip_forward && echo network; \
+        echo 4096 >/proc/sys/kernel/shmmni && echo kernel; cd /sys/fs/cgroup; cd pids; mkdir inner && echo cgroup; true";
+    assert_eq!(bench.shell("one", change).await, "");
+    for _ in 0..2 {
+        let changed = bench.shell("privileged", change).await;
+        assert_eq!(changed, "network\ncgroup\n");
+        bench.change("restart", "privileged").await;
+    }
     bench.stop().await;
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use scrap_schema::spec::app::{MountKind, ServiceMount};
 use serde_json::{Value, json};
 
-use super::Bundle;
+use super::{Bundle, is_privileged};
 use crate::linux::network::{namespace_owner, sysfs_of};
 use crate::linux::{
     Context as _, Result, SECRETS, folder_of, limits, project_files, remove, volumes,
@@ -72,7 +72,9 @@ impl Bundle<'_> {
             all.push(mount("mqueue", "mqueue", "/dev/mqueue", "nosuid,nodev,noexec"));
         }
         // Runtimes such as Java read their limits there.
-        all.push(mount("cgroup", "cgroup", "/sys/fs/cgroup", "nosuid,nodev,noexec,ro"));
+        let access = if is_privileged(&self.service.process) { "rw" } else { "ro" };
+        let options = format!("nosuid,nodev,noexec,{access}");
+        all.push(mount("cgroup", "cgroup", "/sys/fs/cgroup", &options));
         for file in limits::files_of_grain(self.name) {
             all.push(mount("bind", &file, &file, "bind,ro,nosuid,nodev,noexec"));
         }

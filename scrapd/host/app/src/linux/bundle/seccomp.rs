@@ -56,7 +56,7 @@ const ORDINARY: [&str; 12] = [
      timer_delete timer_getoverrun timer_gettime timer_gettime64 timer_settime timer_settime64 timerfd_create \
      timerfd_gettime timerfd_gettime64 timerfd_settime timerfd_settime64",
     // Sockets.
-    "socketpair bind listen accept accept4 connect shutdown getsockname getpeername getsockopt setsockopt send \
+    "bind listen accept accept4 connect shutdown getsockname getpeername getsockopt setsockopt send \
      sendto sendmsg sendmmsg recv recvfrom recvmsg recvmmsg recvmmsg_time64",
     // Queues, semaphores and shared memory.
     "ipc msgget msgctl msgsnd msgrcv semget semctl semop semtimedop semtimedop_time64 shmget shmctl shmat shmdt \
@@ -89,6 +89,11 @@ const NEW_NAMESPACES: u64 = 0x7e02_0000;
 /// The first family of sockets that is not allowed. Those from here on include the kernel's cryptography (`AF_ALG`) and
 /// the channel to a hypervisor (`AF_VSOCK`).
 const AF_ALG: u64 = 38;
+/// The families below it that Linux has removed or is removing, such as AX.25, AppleTalk and DECnet. Older kernels would
+/// load their unmaintained modules.
+const OBSOLETE_FAMILIES: [u64; 12] = [3, 4, 5, 6, 11, 12, 19, 20, 23, 25, 34, 37];
+/// The families that have pairs of sockets: `AF_UNIX` and `AF_TIPC`.
+const PAIR_FAMILIES: [u64; 2] = [1, 30];
 /// The usual values of `personality`: Linux with 64 and 32 bits, both also with an old version number, and the query.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
@@ -110,8 +115,10 @@ pub(super) fn filter(capabilities: &[String]) -> Value {
         json!({"names": names(allowed), "action": "SCMP_ACT_ALLOW"}),
         json!({"names": names(denied), "action": "SCMP_ACT_ERRNO", "errnoRet": EPERM}),
         allow_if("clone", "MASKED_EQ", if has("CAP_SYS_ADMIN") { 0 } else { NEW_NAMESPACES }),
-        allow_if("socket", "LT", AF_ALG),
     ];
+    let families = (1..AF_ALG).filter(|it| !OBSOLETE_FAMILIES.contains(it));
+    rules.extend(families.map(|family| allow_if("socket", "EQ", family)));
+    rules.extend(PAIR_FAMILIES.map(|family| allow_if("socketpair", "EQ", family)));
     rules.extend(PERSONALITIES.map(|value| allow_if("personality", "EQ", value)));
     let architectures: &[&str] = match std::env::consts::ARCH {
         "x86_64" => &["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"],
@@ -124,4 +131,31 @@ pub(super) fn filter(capabilities: &[String]) -> Value {
         "architectures": architectures,
         "syscalls": rules,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::libc;
+
+    use super::*;
+
+    #[test]
+    fn filter_allows_only_maintained_families_of_sockets() {
+        let filter = filter(&[]);
+        let allows = |call: &str, family: i32| {
+            let condition = json!([{"index": 0, "op": "SCMP_CMP_EQ", "value": family}]);
+            filter["syscalls"].as_array().unwrap().iter().any(|rule| {
+                rule["action"] == "SCMP_ACT_ALLOW"
+                    && rule["names"].as_array().unwrap().contains(&json!(call))
+                    && rule.get("args").is_none_or(|it| *it == condition)
+            })
+        };
+        for family in [libc::AF_UNIX, libc::AF_INET6, libc::AF_NETLINK, libc::AF_BLUETOOTH] {
+            assert!(allows("socket", family), "{family}");
+        }
+        for family in [libc::AF_AX25, libc::AF_APPLETALK, libc::AF_CAIF, libc::AF_ALG] {
+            assert!(!allows("socket", family) && !allows("socketpair", family), "{family}");
+        }
+        assert!(allows("socketpair", libc::AF_UNIX));
+    }
 }
