@@ -3,6 +3,8 @@
 
 #[path = "cli/catalogue.rs"]
 mod catalogue;
+#[path = "cli/docker.rs"]
+mod docker;
 #[path = "cli/fake.rs"]
 mod fake;
 #[path = "cli/files.rs"]

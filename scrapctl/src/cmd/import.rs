@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use scrap_compose::docker::Container;
 use scrap_schema::api::{GrainView, ImageView};
 use scrap_schema::id::Name;
 use scrap_schema::image::ImageReference;
@@ -100,15 +101,14 @@ async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<()> 
     let (architectures, mut uploaded) =
         (app::architectures(ctx).await?, BTreeMap::<_, ImageView>::new());
     for container in &source.containers {
-        let Some(service) = app.services.get_mut(container.service()) else { continue };
+        if !app.services.contains_key(container.service()) {
+            continue;
+        }
         let image = match uploaded.get(&container.image) {
             Some(image) => image.clone(),
-            None => {
-                ctx.print.note(&format!("saving the image of {}", container.service()));
-                let archive = docker::save(&container.image);
-                image::upload(ctx, container.image_name(), archive, &architectures).await?
-            }
+            None => transfer_image(ctx, container, app, &architectures).await?,
         };
+        let Some(service) = app.services.get_mut(container.service()) else { continue };
         // If the file names another tag, the next `apply` is an update.
         let started = container.image_name().parse::<ImageReference>().ok();
         if let Some(started) = started.filter(|it| {
@@ -121,6 +121,30 @@ async fn upload_images(ctx: &Ctx, source: &Source, app: &mut App) -> Result<()> 
         service.pin(image);
     }
     Ok(())
+}
+
+/// Brings the image of a container into the cluster. With the containerd store, Docker can lack the blobs of layers that
+/// it has unpacked. The id of the image is then its digest in the registry.
+async fn transfer_image(
+    ctx: &Ctx,
+    container: &Container,
+    app: &App,
+    architectures: &[String],
+) -> Result<ImageView> {
+    ctx.print.note(&format!("saving the image of {}", container.service()));
+    let (name, archive) = (container.image_name(), docker::save(&container.image));
+    match image::upload(ctx, name, archive, architectures).await {
+        Err(failure) if failure.to_string().contains("a blob of its image is missing") => (),
+        uploaded => return uploaded,
+    }
+    let exact = format!("{}@{}", name.split('@').next().unwrap_or(name), container.image);
+    let machine = rustix::system::uname().machine().to_string_lossy().into_owned();
+    image::pull(ctx, &exact, vec![machine], app).await.map_err(|failure| {
+        CommandFailure::local_with_hint(
+            format!("`docker save` omits layers of {name}, and {failure}"),
+            "upgrade Docker to 29.9 or newer, and pull or build the image again. A private registry needs `app.pullSecret` in `x-scrap`",
+        )
+    })
 }
 
 /// Creates the grain and moves the project. After a failure or a signal, the containers run again.

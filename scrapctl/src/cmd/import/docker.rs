@@ -46,6 +46,10 @@ pub(super) fn inspect<'a, T: DeserializeOwned>(
     if names.is_empty() { Ok(Vec::new()) } else { parse(&run(&format!("{kind} inspect"), &names)?) }
 }
 
+fn inspect_one(kind: &str, name: &str) -> Result<Value> {
+    Ok(inspect(kind, [name].into_iter())?.pop().unwrap_or_default())
+}
+
 pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
@@ -54,20 +58,20 @@ pub(super) fn host_name() -> String {
 pub(super) fn require_local() -> Result<()> {
     let info: Value = parse(&run("info --format", &["{{json .}}"])?)?;
     let (options, root) = (info["SecurityOptions"].to_string(), info["DockerRootDir"].as_str());
-    if options.contains("name=rootless") || options.contains("name=userns") {
-        return Err(CommandFailure::local_with_hint(
-            "cannot import from a Docker with user namespaces: its files have other owners than its containers see",
-            "see docs/move-in.md#without-import",
-        ));
-    }
-    let is_readable = root.is_some_and(|it| Path::new(it).join("containers").read_dir().is_ok());
-    match is_readable && info["Name"] == host_name() {
-        true => Ok(()),
-        false => Err(CommandFailure::local_with_hint(
-            "cannot read the data of Docker on this machine",
-            AS_ROOT,
-        )),
-    }
+    let has = |name| root.is_some_and(|it| Path::new(it).join(name).read_dir().is_ok());
+    let why = if options.contains("name=rootless") || options.contains("name=userns") {
+        "cannot import from a Docker with user namespaces: its files have other owners than its containers see"
+    } else if has("overlay-containers") || info.pointer("/store/graphRoot").is_some() {
+        "cannot import from Podman: `import` supports only Docker"
+    } else if has("containers") && info["Name"] == host_name() {
+        return Ok(());
+    } else if rustix::process::geteuid().is_root() {
+        "cannot read the data of Docker: it runs on another machine, or in a virtual one"
+    } else {
+        let message = "cannot read the data of Docker on this machine";
+        return Err(CommandFailure::local_with_hint(message, AS_ROOT));
+    };
+    Err(CommandFailure::local_with_hint(why, "see docs/move-in.md#without-import"))
 }
 
 /// Returns all containers, except those that `docker compose run` has left.
@@ -80,11 +84,15 @@ pub(super) fn containers() -> Result<Vec<Container>> {
 
 /// Adds what containers have from their images and volumes.
 pub(super) fn complete(containers: &mut [Container]) -> Result<()> {
-    let images: Vec<Value> = inspect("image", containers.iter().map(|it| it.image.as_str()))?;
     let names = containers.iter().flat_map(|it| &it.mounts).filter_map(|it| it.name.as_deref());
     let volumes: Vec<Value> = inspect("volume", names)?;
-    for (container, mut image) in containers.iter_mut().zip(images) {
-        container.defaults = image["Config"].take();
+    for container in containers {
+        let mut image = inspect_one("image", &container.image);
+        if image.is_err() {
+            container.image = rebuilt_image(container)?;
+            image = inspect_one("image", &container.image);
+        }
+        container.defaults = image?["Config"].take();
         for mount in &mut container.mounts {
             let Some(volume) =
                 volumes.iter().find(|it| it["Name"].as_str() == mount.name.as_deref())
@@ -100,6 +108,26 @@ pub(super) fn complete(containers: &mut [Container]) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the image that has replaced that of a container, if both have the same content. With the containerd store,
+/// each build has a new id, and Docker forgets the old one while the container keeps running.
+fn rebuilt_image(container: &Container) -> Result<String> {
+    let (name, tag) = (container.name(), container.image_name());
+    let running = inspect_one("container", &container.id)?["ImageManifestDescriptor"].take();
+    let parts = ["os", "architecture", "variant"].map(|it| running["platform"][it].as_str());
+    let platform = Vec::from_iter(parts.into_iter().flatten()).join("/");
+    let same = || {
+        let id = inspect_one("image", tag).ok()?["Id"].as_str()?.to_owned();
+        let manifest = run("image inspect --format {{.Id}} --platform", &[&platform, &id]).ok()?;
+        (running["digest"] == manifest.trim()).then_some(id)
+    };
+    same().ok_or_else(|| {
+        CommandFailure::local_with_hint(
+            format!("Docker no longer has the image of container {name}"),
+            "copy its files outside volumes with `docker cp`, then run `docker compose up -d --force-recreate`",
+        )
+    })
 }
 
 /// Fails if a bound path was moved, replaced or deleted while its container runs. The stop could lose the last copy.

@@ -149,9 +149,8 @@ impl Source {
         let own_name = LocalProject::open(&files, None).and_then(|it| it.name()).ok();
         let env = self.containers.iter().find_map(|it| it.label("project.environment_file"));
         let mut text = "to change it later".to_owned();
-        let default = self.local.folder.path.join(".env");
-        if let Some(env) = env.filter(|it| !self.is_described && Path::new(it) != default) {
-            text += &format!(", copy {env} to `.env`");
+        if let Some(env) = env.filter(|_| !self.is_described) {
+            text += &how_to_keep_variables(&self.local.folder.path, env);
         }
         if own_name.as_ref() != Some(grain) {
             text += &format!(", write COMPOSE_PROJECT_NAME={grain} into `.env`");
@@ -171,6 +170,17 @@ impl Source {
             message,
             "stop tools such as Watchtower, and repeat the command",
         ))
+    }
+}
+
+/// Returns the step that gives `apply` the variables of these files, which Compose lists with commas.
+fn how_to_keep_variables(folder: &Path, files: &str) -> String {
+    let files = Vec::from_iter(files.split(',').map(|it| folder.join(it)));
+    let names = Vec::from_iter(files.iter().map(|it| it.display().to_string())).join(" and ");
+    match files.as_slice() {
+        [only] if *only == folder.join(".env") => String::new(),
+        [_] => format!(", copy {names} to `.env`"),
+        _ => format!(", put the lines of {names} into `.env`, in this order"),
     }
 }
 
@@ -212,4 +222,20 @@ fn description(path: PathBuf, containers: &[Container]) -> Result<Folder> {
         folder.replaced = files.map(|(name, text)| (name, text.into_bytes())).into();
     }
     Ok(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_names_each_file_of_variables() {
+        for (files, expected) in [
+            ("/a/b/.env", ""),
+            ("prod.env", ", copy /a/b/prod.env to `.env`"),
+            ("/a/x,/a/b/.env", ", put the lines of /a/x and /a/b/.env into `.env`, in this order"),
+        ] {
+            assert_eq!(how_to_keep_variables(Path::new("/a/b"), files), expected);
+        }
+    }
 }
