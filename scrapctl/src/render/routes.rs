@@ -143,6 +143,9 @@ fn vps_steps(grain: &Name, tunnel: &Tunnel) -> Vec<String> {
         format!(
             "    scrapctl network tunnel {grain} | {ssh} 'umask 077; cat >/etc/wireguard/scrap.conf'"
         ),
+        format!(
+            "    {ssh} '[ ! -e /etc/apparmor.d/wg-quick ] || sed -n s/^#net/net/p /etc/wireguard/scrap.conf | tee /etc/sysctl.d/scrap.conf | sysctl -qp -'"
+        ),
         format!("    {ssh} 'systemctl enable wg-quick@scrap && systemctl restart wg-quick@scrap'"),
     ]
 }

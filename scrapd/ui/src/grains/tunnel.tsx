@@ -27,6 +27,8 @@ function installation(file: string): string {
   return [
     'apt-get install -y --no-install-recommends wireguard-tools nftables conntrack </dev/null',
     `(umask 077; cat >/etc/wireguard/scrap.conf) <<'END_OF_FILE'\n${file.trimEnd()}\nEND_OF_FILE`,
+    '[ ! -e /etc/apparmor.d/wg-quick ] ||',
+    '  sed -n s/^#net/net/p /etc/wireguard/scrap.conf | tee /etc/sysctl.d/scrap.conf | sysctl -qp -',
     'systemctl enable wg-quick@scrap && systemctl restart wg-quick@scrap\n',
   ].join('\n');
 }

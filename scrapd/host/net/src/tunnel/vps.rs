@@ -15,14 +15,25 @@ use super::{MTU, TunnelRules};
 /// Leaves room for the headers of WireGuard and of TCP, both over IPv6. So an encrypted segment fits through a path with
 /// the least MTU, even if that drops fragments and ICMP errors.
 const MSS: u16 = MTU - 80 - 60;
+/// AppArmor can forbid `wg-quick` to change the settings of the kernel. There, the commands for the installation copy
+/// the lines with `#net` to `/etc/sysctl.d`.
+const FORWARD4: &str = "\
+#net.ipv4.ip_forward = 1
+PreUp = echo 1 >/proc/sys/net/ipv4/ip_forward || true
+";
 /// With IPv6 forwarding, the kernel would ignore the router advertisements from which a VPS can have its default route.
 const FORWARD6: &str = "\
+#net.ipv6.conf.all.forwarding = 1
 PreUp = for it in /proc/sys/net/ipv6/conf/*/accept_ra; do [ \"$(cat $it)\" != 1 ] || echo 2 >$it; done
-PreUp = [ ! -d /proc/sys/net/ipv6 ] || echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
+PreUp = echo 1 >/proc/sys/net/ipv6/conf/all/forwarding || true
 ";
 /// The forward would lock the operator out.
 const KEEP_SSH: &str = "\
 PreUp = [ -z \"$(ss -Hlnt sport = :22)\" ] || { echo 'port 22 is forwarded: move the SSH server of this VPS to another port first' >&2; exit 1; }
+";
+/// AppArmor can also forbid `ss`. Then port 22 is forwarded only while no server of the VPS listens on it.
+const KEEP_SSH_WITHOUT_SS: &str = "\
+PreUp = ss -V >/dev/null || nft 'insert rule inet wg-%i ports tcp dport 22 socket wildcard <= 1 accept'
 ";
 /// The rules only apply to new flows. A client that has sent before they existed would stay cut off while it keeps sending.
 const FORGET_UDP: &str = "PostUp = conntrack -D -p udp >/dev/null 2>&1 || true\n";
@@ -64,19 +75,21 @@ pub fn vps_file(
     });
     format!(
         "# For the VPS {host}, as /etc/wireguard/scrap.conf. It needs the packages wireguard-tools, nftables and conntrack.
+# With the AppArmor profile for wg-quick, as on Ubuntu, enable forwarding first:
+# sed -n s/^#net/net/p /etc/wireguard/scrap.conf | tee /etc/sysctl.d/scrap.conf | sysctl -qp -
 # Start it: systemctl enable wg-quick@scrap && systemctl restart wg-quick@scrap
 [Interface]
 PrivateKey = {private_key}
 ListenPort = {port}
 MTU = {MTU}
-{}PreUp = echo 1 >/proc/sys/net/ipv4/ip_forward
-{}{commands}# For ufw, Docker and other firewalls with iptables. The rules above still apply.
+{}{FORWARD4}{}{commands}{}# For ufw, Docker and other firewalls with iptables. The rules above still apply.
 PostUp = {}
 {}PostDown = {}
 PostDown = nft delete table inet wg-%i || true
 {}",
         if has_ssh { KEEP_SSH } else { "" },
         if has_v6 { FORWARD6 } else { "" },
+        if has_ssh { KEEP_SSH_WITHOUT_SS } else { "" },
         accept("-I"),
         if has_udp { FORGET_UDP } else { "" },
         accept("-D"),
