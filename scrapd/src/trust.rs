@@ -29,7 +29,7 @@ pub use browser_certificate::BrowserCertificate;
 pub use caller::Caller;
 pub use disk_key::DiskKey;
 pub use error::TrustError;
-pub(crate) use files::AUTHORITY_KEY;
+pub(crate) use files::{AUTHORITY_KEY, FORMER};
 pub use files::{Files, NodeKey, is_trust_file};
 pub use key_slots::{KeySlots, KeySource, is_disk_key_file};
 pub(crate) use locked::{LOCKED_ALERT, is_locked_alert, tls_error};

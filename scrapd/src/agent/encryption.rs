@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::local::LocalNode;
 use crate::logging::{BoxError, chain};
-use crate::trust::{KeySlots, KeySource, TrustError};
+use crate::trust::KeySlots;
 
 const PAUSE: Duration = Duration::from_secs(60);
 /// The pause until the node has its recovery slot.
@@ -51,15 +51,9 @@ async fn report(local: &LocalNode) {
 async fn test_sources(local: &LocalNode) {
     loop {
         let slots = KeySlots::find(local.certificates.files.folder()).unwrap_or_default();
-        let failure = match slots.filter(|it| it.sources().any(|it| *it != KeySource::Passphrase)) {
-            Some(slots) => slots.open_automatically().await.err(),
-            None => None,
-        };
+        let failures = slots.unwrap_or_default().failures().await;
+        let failure = (!failures.is_empty()).then(|| failures.join("; "));
         let pause = if failure.is_some() { PAUSE } else { TEST_PAUSE };
-        let failure = failure.map(|error| match error {
-            TrustError::Locked(why) => why,
-            other => other.to_string(),
-        });
         local.agent.with(|state| state.encryption.get_or_insert_default().unlock_failure = failure);
         clock::sleep_aligned(pause).await;
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use scrap_host::os::priority;
 use scrap_host::runtime::secrets::DiskKeyCache;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, UnixListener};
@@ -61,6 +62,24 @@ pub(super) async fn wait_for_key(
     shutdown: &CancellationToken,
 ) -> anyhow::Result<Option<Files>> {
     let slots = KeySlots::find(&config.data_dir)?;
+    if slots.is_some()
+        && let Err(error) = priority::forbid_swap().await
+    {
+        tracing::warn!(%error, "cannot keep keys and secrets out of the swap space");
+    }
+    let files = wait_for_slots(config, slots, listeners, progress, shutdown).await?;
+    // A file in memory can be swapped if the process that wrote it can, such as `scrapd unlock`.
+    files.as_ref().and_then(Files::disk_key).map(|key| cache_key(config, key)).transpose()?;
+    Ok(files)
+}
+
+async fn wait_for_slots(
+    config: &Config,
+    slots: Option<KeySlots>,
+    listeners: &Listeners,
+    progress: &StartProgress,
+    shutdown: &CancellationToken,
+) -> anyhow::Result<Option<Files>> {
     let Some(slots) = slots.filter(|it| cached_key(config, it).is_none() && !it.is_replacing())
     else {
         return open_files(config).await.map(Some);

@@ -26,6 +26,8 @@ pub(crate) const AUTHORITY_KEY: &str = "ca.key";
 const CERTIFICATE: &str = "node.pem";
 /// The key of this node. It never leaves the machine.
 const KEY: &str = "node.key";
+/// The prefix of the folders with earlier identities of this machine.
+pub(crate) const FORMER: &str = "former-";
 /// The disk key, encrypted with the recovery key.
 pub(super) const RECOVERY_SLOT: &str = "disk-key.recovery";
 

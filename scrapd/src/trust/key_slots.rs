@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::str::FromStr;
 
-use futures_util::future::select_ok;
+use futures_util::future::{join_all, select_ok};
 use ring::pbkdf2;
 use scrap_host::os::clevis;
 use serde::{Deserialize, Serialize};
@@ -211,20 +211,28 @@ impl KeySlots {
         DiskKey::parse(text).filter(|key| self.id.is_empty() || is_own(key))
     }
 
+    /// Returns one request for the key to the TPM, and one to each Tang server.
+    fn requests(&self) -> impl Iterator<Item = impl Future<Output = Result<DiskKey, String>>> {
+        let automatic = self.slots.iter().filter(|slot| slot.source != KeySource::Passphrase);
+        automatic.map(move |Slot { source, wrapped }| async move {
+            let text = clevis::decrypt(wrapped).await;
+            let text =
+                text.map_err(|error| format!("cannot get its disk key from {source}: {error}"))?;
+            self.accept(&text).ok_or_else(|| format!("{source} has returned another key"))
+        })
+    }
+
+    /// Tests the TPM and each Tang server. Returns the errors of those that do not provide the key.
+    pub async fn failures(&self) -> Vec<String> {
+        join_all(self.requests()).await.into_iter().filter_map(Result::err).collect()
+    }
+
     /// Requests the key from the TPM and from all Tang servers at once.
     ///
     /// # Errors
     /// Returns [`TrustError::Locked`] if none of them provides it.
     pub async fn open_automatically(&self) -> Result<DiskKey, TrustError> {
-        let automatic = self.slots.iter().filter(|slot| slot.source != KeySource::Passphrase);
-        let attempts = Vec::from_iter(automatic.map(|Slot { source, wrapped }| {
-            Box::pin(async move {
-                let text = clevis::decrypt(wrapped).await;
-                let text = text
-                    .map_err(|error| format!("cannot get its disk key from {source}: {error}"))?;
-                self.accept(&text).ok_or_else(|| format!("{source} has returned another key"))
-            })
-        }));
+        let attempts = Vec::from_iter(self.requests().map(Box::pin));
         match (attempts.is_empty(), self.slots.is_empty()) {
             (_, true) => Err(TrustError::Locked(format!("`{FILE}` is missing or damaged"))),
             (true, false) => Err(TrustError::Locked("it waits for its passphrase".to_owned())),
@@ -260,6 +268,15 @@ mod tests {
             let parsed = text.parse::<KeySource>().ok().map(|source| source.to_string());
             assert_eq!(parsed.as_deref(), expected, "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn each_failing_source_is_reported() {
+        let sources = ["tpm", "passphrase", "tang=http://127.0.0.1"].map(|it| it.parse().unwrap());
+        let slots = sources.map(|source| Slot { source, wrapped: "damaged".to_owned() }).into();
+        let failures = KeySlots { slots, ..KeySlots::default() }.failures().await;
+        let [tpm, tang] = failures.as_slice() else { panic!("{failures:?}") };
+        assert!(tpm.contains("from tpm") && tang.contains("from tang="), "{failures:?}");
     }
 
     #[tokio::test]

@@ -97,7 +97,7 @@ async fn locked_node_is_reported_and_returns_with_tang_or_the_recovery_key() -> 
     assert!(!unlock(&cluster, "bob", &first_key).await?);
     assert!(unlock(&cluster, "bob", &second_key).await?);
     cluster.wait_for_node_state("bob", NodeState::Online).await?;
-    wait_for_text(&cluster, "status", "node bob would stay locked after a reboot").await?;
+    wait_for_text(&cluster, "status", "node bob may stay locked after a reboot").await?;
 
     reboot(&mut cluster, "ada")?;
     wait_for_text(&cluster, "status", &format!("cannot get its disk key from {source}")).await?;

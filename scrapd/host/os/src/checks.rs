@@ -225,8 +225,10 @@ fn swap(root: &Path) -> Option<CheckView> {
     };
     let table = std::fs::read_to_string(root.join("proc/swaps")).ok()?;
     let mut devices = table.lines().skip(1).filter_map(|line| line.split_whitespace().next());
-    Some(match devices.find(|device| !is_safe(device)) {
-        None => CheckView::ok("swap", "no memory is swapped to an unencrypted disk"),
+    let limit = root.join("sys/fs/cgroup/system.slice/scrapd.service/memory.swap.max");
+    let may_swap = std::fs::read_to_string(limit).ok().is_none_or(|it| it.trim() != "0");
+    Some(match devices.find(|device| may_swap && !is_safe(device)) {
+        None => CheckView::ok("swap", "no keys or secrets are swapped to an unencrypted disk"),
         Some(device) => Warning.check(
             "swap",
             format!("keys and secrets can be written to {device}, which is not encrypted by itself"),
@@ -405,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn swap_is_safe_only_in_memory_or_on_dm_crypt() {
+    fn swap_is_safe_in_memory_on_dm_crypt_or_if_the_service_has_none() {
         let root = tempfile::tempdir().unwrap();
         for (folder, uuid) in [("dm-0", "CRYPT-LUKS2-1"), ("dm-1", "LVM-1")] {
             let folder = root.path().join("sys/block").join(folder).join("dm");
@@ -422,6 +424,12 @@ mod tests {
             std::fs::write(root.path().join("proc/swaps"), format!("Filename Type\n{table}"))
                 .unwrap();
             assert_eq!(swap(root.path()).unwrap().result == Warning, warns, "{table}");
+        }
+        let service = root.path().join("sys/fs/cgroup/system.slice/scrapd.service");
+        std::fs::create_dir_all(&service).unwrap();
+        for (limit, warns) in [("max\n", true), ("0\n", false)] {
+            std::fs::write(service.join("memory.swap.max"), limit).unwrap();
+            assert_eq!(swap(root.path()).unwrap().result == Warning, warns, "{limit}");
         }
     }
 }

@@ -59,6 +59,21 @@ pub fn keep_code_in_memory() {
     }
 }
 
+/// Keeps the memory of the systemd service out of the swap space until the next reboot: that of the daemon and its
+/// grains, and the files that they write to memory file systems. Does nothing outside of this service.
+///
+/// # Errors
+/// If systemd rejects the setting.
+pub async fn forbid_swap() -> io::Result<()> {
+    const SERVICE: &str = "scrapd.service";
+    let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    if !own.split(['/', '\n']).any(|name| name == SERVICE) {
+        return Ok(());
+    }
+    let arguments = ["set-property", "--runtime", SERVICE, "MemorySwapMax=0"];
+    crate::run::output("systemctl", &arguments).await.map(drop)
+}
+
 /// Resets the calling thread to ordinary priority. Call this before it starts an ordinary program, or becomes one.
 pub fn reset() {
     reset_thread(None);

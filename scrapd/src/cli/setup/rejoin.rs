@@ -13,7 +13,7 @@ use crate::data_dir::DataDir;
 use crate::local::{app_files, restarts};
 use crate::startup::identity::{FILE, RECOVERING, STALE_GENERATION, UNFINISHED};
 use crate::startup::last_run;
-use crate::trust::{Authority, Files, is_disk_key_file, is_trust_file};
+use crate::trust::{Authority, FORMER, Files, is_disk_key_file, is_trust_file};
 
 /// Locks the data folder of a machine that was a node earlier. Also accepts a folder in which an earlier `join --again`
 /// was interrupted.
@@ -48,7 +48,7 @@ fn is_identity_file(name: &str) -> bool {
 /// Returns whether a file must never be removed by a setup command: data and images of grains, and earlier identities.
 pub(super) fn must_keep(name: &str) -> bool {
     ["pool", app_files::FOLDER].contains(&name)
-        || name.starts_with("former-")
+        || name.starts_with(FORMER)
         || name.starts_with("before-recovery-")
 }
 
@@ -69,10 +69,10 @@ pub(super) fn move_old_identity(data_dir: &DataDir, becomes: NodeId) -> anyhow::
     names.sort_by_key(|name| name != FILE);
     // Never overwrites files that were moved earlier: they can be from another cluster with the same node id, or from
     // an earlier attempt.
-    let mut former_dir = data_dir.path().join(format!("former-{becomes}"));
+    let mut former_dir = data_dir.path().join(format!("{FORMER}{becomes}"));
     let mut more = 2;
     while names.iter().any(|name| former_dir.join(name).exists()) {
-        former_dir = data_dir.path().join(format!("former-{becomes}-{more}"));
+        former_dir = data_dir.path().join(format!("{FORMER}{becomes}-{more}"));
         more += 1;
     }
     let failure = || format!("cannot create `{}`", former_dir.display());
@@ -96,7 +96,7 @@ pub(super) fn forget_authority(
     files: &Files,
     authority: &str,
 ) -> anyhow::Result<()> {
-    for name in data_dir.entries()?.into_iter().filter(|name| name.starts_with("former-")) {
+    for name in data_dir.entries()?.into_iter().filter(|name| name.starts_with(FORMER)) {
         let former = files.below(&name);
         // A key that cannot be read is kept.
         let key = former.authority_key().unwrap_or_default();

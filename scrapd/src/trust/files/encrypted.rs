@@ -3,9 +3,16 @@
 //! An encrypted file has three lines: [`HEADER`], the key, and the recovery slot of its node. So the recovery key also
 //! opens a `ca.key` that an operator has copied to another node.
 
+use std::fs;
+use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
 use scrap_host::os::files::ignore_not_found;
 
-use super::{AUTHORITY_KEY, Files, KEY, RECOVERY_SLOT};
+use super::{AUTHORITY_KEY, FORMER, Files, KEY, RECOVERY_SLOT};
+use crate::data_dir::write_whole;
+use crate::logging::chain;
 use crate::trust::disk_key::DiskKey;
 use crate::trust::error::TrustError;
 
@@ -51,16 +58,49 @@ impl Files {
         })
     }
 
+    /// Returns the folder and the name of each private key, including those of earlier identities of this machine.
+    fn private_keys(&self) -> Result<Vec<(PathBuf, &'static str)>, TrustError> {
+        let mut folders = vec![self.dir.clone()];
+        for entry in fs::read_dir(&self.dir).map_err(|error| self.file_error("", error))? {
+            let entry = entry.map_err(|error| self.file_error("", error))?;
+            if entry.file_name().to_string_lossy().starts_with(FORMER) && entry.path().is_dir() {
+                folders.push(entry.path());
+            }
+        }
+        Ok(folders.iter().flat_map(|it| PRIVATE.map(|name| (it.clone(), name))).collect())
+    }
+
+    /// Replaces a key by its encrypted form. Then overwrites the earlier file, whose blocks would stay readable.
+    fn rewrite(&self, folder: &Path, name: &str, key: &str) -> Result<(), TrustError> {
+        let failed = |why: String| TrustError::File { path: folder.join(name), why };
+        let earlier = fs::File::options().write(true).open(folder.join(name));
+        let mut earlier = earlier.map_err(|error| failed(error.to_string()))?;
+        write_whole(folder, name, &self.encrypt(name, key)?).map_err(|it| failed(chain(&it)))?;
+        let erased = earlier.metadata().and_then(|about| {
+            // Another link is the user's own copy.
+            let length = if about.nlink() == 0 { about.len() } else { 0 };
+            io::copy(&mut io::repeat(0).take(length), &mut earlier)?;
+            earlier.sync_all()
+        });
+        erased.map_err(|error| failed(error.to_string()))
+    }
+
     /// Writes the private keys again that are in plain text, or have an earlier recovery slot.
     ///
     /// # Errors
     /// Returns an error if a key cannot be read or written.
     pub fn encrypt_private_keys(&self) -> Result<(), TrustError> {
         let slot = self.recovery_slot()?.unwrap_or_default();
-        for name in PRIVATE {
+        for (folder, name) in self.private_keys()? {
             let is_outdated = |text: &String| split(text).is_none_or(|(_, own)| own != slot);
-            if let Some(text) = self.find_stored(name)?.filter(is_outdated) {
-                self.write(name, &self.decrypt(name, text)?)?;
+            let Some(text) = Self::of(&folder).find_stored(name)?.filter(is_outdated) else {
+                continue;
+            };
+            match self.decrypt(name, text) {
+                Ok(key) => self.rewrite(&folder, name, &key)?,
+                // An earlier identity can have another disk key.
+                Err(_) if folder != self.dir => (),
+                Err(error) => return Err(error),
             }
         }
         Ok(())
@@ -71,12 +111,12 @@ impl Files {
     /// # Errors
     /// Returns an error if a file cannot be read, written or deleted.
     pub fn replace_disk_key(&self, earlier: &DiskKey) -> Result<(), TrustError> {
-        let removed = ignore_not_found(std::fs::remove_file(self.dir.join(RECOVERY_SLOT)));
+        let removed = ignore_not_found(fs::remove_file(self.dir.join(RECOVERY_SLOT)));
         removed.map_err(|error| self.file_error(RECOVERY_SLOT, error))?;
-        for name in PRIVATE {
-            let text = self.find_stored(name)?.unwrap_or_default();
+        for (folder, name) in self.private_keys()? {
+            let text = Self::of(&folder).find_stored(name)?.unwrap_or_default();
             let key = split(&text).and_then(|(sealed, _)| open(earlier, name, sealed));
-            key.map_or(Ok(()), |key| self.write(name, &key))?;
+            key.map_or(Ok(()), |key| self.rewrite(&folder, name, &key))?;
         }
         Ok(())
     }
@@ -129,6 +169,30 @@ impl Files {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn conversion_leaves_no_plain_key_and_a_new_disk_key_loses_none() {
+        let folder = tempfile::tempdir().unwrap();
+        let plain = Files::of(folder.path());
+        fs::create_dir(folder.path().join("former-2")).unwrap();
+        let keys = ["", "former-2"].map(|name| {
+            let files = plain.below(name);
+            files.create_authority(&"home".parse().unwrap()).unwrap();
+            let blocks = fs::File::open(files.folder().join(AUTHORITY_KEY)).unwrap();
+            (name, files.authority_key().unwrap(), blocks)
+        });
+
+        let [first, second] = [(); 2].map(|()| DiskKey::generate().unwrap());
+        plain.clone().with_disk_key(Some(first.clone())).encrypt_private_keys().unwrap();
+        let files = plain.clone().with_disk_key(Some(second));
+        files.replace_disk_key(&first).unwrap();
+
+        for (name, key, blocks) in keys {
+            assert!(!io::read_to_string(blocks).unwrap().contains("PRIVATE KEY"), "{name}");
+            assert!(plain.below(name).authority_key().is_err(), "{name}");
+            assert_eq!(files.below(name).authority_key().unwrap(), key, "{name}");
+        }
+    }
 
     #[test]
     fn copied_ca_key_needs_the_recovery_key() {

@@ -20,7 +20,7 @@ pub(super) fn reasons<'a>(input: &'a ViewInput<'_>) -> impl Iterator<Item = Find
     let online = input.cluster.members().filter(|node| node.liveness.is_online());
     locked.chain(online.filter_map(|Node { id, name, .. }| {
         let why = input.observed.nodes.get(id)?.encryption.as_ref()?.unlock_failure.as_ref()?;
-        let text = format!("node {name} would stay locked after a reboot: {why}");
+        let text = format!("node {name} may stay locked after a reboot: {why}");
         Some(about_node(FindingCode::KeySourceFailing, name, text))
     }))
 }

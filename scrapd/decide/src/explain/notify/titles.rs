@@ -29,7 +29,7 @@ pub(super) fn of(code: &FindingCode) -> Option<&'static str> {
         Code::GrainsSuspended => "stopped because of a power failure",
         Code::PowerFailure => "the mains power has failed",
         Code::NodeLocked => "is locked",
-        Code::KeySourceFailing => "would stay locked after a reboot",
+        Code::KeySourceFailing => "may stay locked after a reboot",
         Code::NodeFlapping => "keeps losing its connection",
         Code::NodeOnBattery => "is on battery",
         Code::StorageFault => "the storage has a fault",
