@@ -60,7 +60,7 @@ use crate::grains::{names, proxy, shared, tunnels};
 use crate::local::agent_state::handle::Handle;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::scan_datasets;
-use crate::local::{Host, LocalNode, grain_network};
+use crate::local::{Host, LocalNode, freeze, grain_network};
 use crate::logging::{BoxError, chain};
 use actions::{
     plan, run_action, sleep_past_next_renewal, sleep_until_next_round, split_by_pool,
@@ -96,6 +96,9 @@ pub async fn scan_host(host: &Host, agent: &Handle) -> Result<(), BoxError> {
     let listing = host.runtime.list().await?;
     for error in &listing.unclear {
         warn!(error = chain(error), "cannot determine whether a grain is running");
+    }
+    for instance in &listing.instances {
+        freeze::recover(host, instance.grain).await;
     }
     // The lease of the previous daemon is not inherited. Grains that run under it keep their deadlines
     // (`docs/decisions/0034`).

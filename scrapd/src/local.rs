@@ -5,6 +5,7 @@ pub mod agent_state;
 pub mod app_files;
 pub(crate) mod datasets;
 pub mod facts;
+pub(crate) mod freeze;
 pub(crate) mod gates;
 pub(crate) mod grain_network;
 pub(crate) mod host_alerts;

@@ -4,7 +4,7 @@
 use scrap_schema::api::GrainState;
 use scrap_tests::files::FileCheck;
 use scrap_tests::platform::web_site::WebServer;
-use scrap_tests::platform::{LabSpec, NAMES};
+use scrap_tests::platform::{Lab, LabSpec, NAMES};
 
 use crate::start_prepared_lab;
 
@@ -37,5 +37,24 @@ async fn files_of_a_container_keep_all_attributes() -> anyhow::Result<()> {
     .await?;
     lab.run_command(&["start", &owner]).await?;
     check.orphan().await?;
+    snapshot_shows_one_moment(&lab).await?;
     lab.end().await
+}
+
+/// A program appends each number to `a`, and then to `z`. The snapshot reads a large file between them.
+async fn snapshot_shows_one_moment(lab: &Lab) -> anyhow::Result<()> {
+    let begin = "mkdir /ledger; cd /ledger; head -c 4000000 /dev/urandom >m
+        (n=0; while echo $((n += 1)) >>a && echo $n >>z; do :; done) </dev/null >/dev/null 2>&1 &
+        echo $! >pid; until [ -s z ]; do :; done";
+    lab.ctl(&["exec", "box", "--", "sh", "-c", begin]).await?;
+    lab.ctl(&["snapshot", "box", "moment"]).await?;
+    let end = "kill $(cat /ledger/pid) && rm -r /ledger";
+    lab.ctl(&["exec", "box", "--", "sh", "-c", end]).await?;
+    let count = async |name: &str| {
+        let text = lab.ctl(&["pull", &format!("box@moment:/ledger/{name}"), "-"]).await?;
+        anyhow::Ok(text.lines().count())
+    };
+    let (a, z) = (count("a").await?, count("z").await?);
+    anyhow::ensure!((z..=z + 1).contains(&a), "`a` has {a} numbers, and `z` has {z}");
+    Ok(())
 }

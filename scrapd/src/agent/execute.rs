@@ -31,7 +31,7 @@ use crate::local::datasets::{
     choose_pool, dataset_options, hold_snapshot, orphan_facts, read_dataset, set_role,
 };
 use crate::local::grain_network::check_address_early;
-use crate::local::{Host, LocalNode};
+use crate::local::{Host, LocalNode, freeze};
 
 pub(crate) use run::stop_and_verify;
 
@@ -59,11 +59,10 @@ pub async fn snapshots(
     local: &LocalNode,
     requests: Vec<SnapshotRequest>,
 ) -> Vec<(SnapshotRequest, ActionResult)> {
-    let host = &*local.host;
     let probed = clock::boot_time();
     let tickets = gates::begin_snapshots(local, requests.iter().map(|(grain, _)| *grain)).await;
     let now = clock::wall();
-    let taken = host.datasets.snapshot_all(&requests, now).await;
+    let taken = freeze::snapshot_all(local, &requests, now).await;
     // The duration of several snapshots does not show how long each of them took.
     if let [(grain, _)] = requests.as_slice() {
         let took = clock::boot_time().since(probed);

@@ -26,9 +26,9 @@ use super::access::{OpenTarget, local_error};
 use super::images::{self, Version};
 use super::locks::despite_stale_locks;
 use crate::grains::snapshots;
-use crate::local::LocalNode;
 use crate::local::agent_state::update::Update;
 use crate::local::datasets::read_dataset;
+use crate::local::{LocalNode, freeze};
 use crate::logging::chain;
 
 /// Limit for the wait until this node may take a snapshot, and the pause between two checks.
@@ -72,7 +72,7 @@ pub(super) async fn take_snapshot(
     // In its own task, so that the facts contain the snapshots even if the job is cancelled.
     let node = local.clone();
     let taken = tokio::spawn(async move {
-        let taken = node.host.datasets.snapshot_all(&names, clock::wall()).await;
+        let taken = freeze::snapshot_all(&node, &names, clock::wall()).await;
         let updates = taken.iter().filter_map(|(id, it)| {
             Some(Update::Data(*id, Some(it.as_ref().ok()?.dataset.clone())))
         });

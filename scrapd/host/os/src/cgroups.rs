@@ -261,17 +261,18 @@ impl Cgroup<'_> {
         Ok(())
     }
 
-    /// Suspends all processes of the container.
-    pub fn freeze(&self) -> io::Result<()> {
+    /// Suspends all processes of the container, or undoes this. What the container has frozen itself stays frozen.
+    pub fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
+        let (flag, state) = if is_frozen { ("1", "FROZEN") } else { ("0", "THAWED") };
         let path = format!("{}/{SYSTEM}", self.path);
         let all = hierarchies()?;
         let has_cgroup = |hierarchy: &&Hierarchy| hierarchy.base.join(&path).is_dir();
         if let Some(unified) = all.iter().filter(has_cgroup).find(|hierarchy| hierarchy.unified) {
-            return fs::write(unified.base.join(&path).join("cgroup.freeze"), "1");
+            return fs::write(unified.base.join(&path).join("cgroup.freeze"), flag);
         }
         let first = all.iter().filter(has_cgroup).find(|one| one.controllers.contains("freezer"));
         let first = first.ok_or(io::ErrorKind::Unsupported)?;
-        fs::write(first.base.join(&path).join("freezer.state"), "FROZEN")
+        fs::write(first.base.join(&path).join("freezer.state"), state)
     }
 
     /// Returns whether the container is frozen, which means that all its processes are suspended.

@@ -17,9 +17,9 @@ use scrap_schema::unit::Span;
 use super::run;
 use crate::agent::probes::run_command;
 use crate::grains::{apps, shared, tunnels};
-use crate::local::LocalNode;
 use crate::local::agent_state::update::{ActionResult, Update};
 use crate::local::grain_network::before_start;
+use crate::local::{LocalNode, freeze};
 use crate::logging::{BoxError, chain};
 
 pub(super) async fn pause(local: &Arc<LocalNode>, grain: GrainId, grace: Span) -> ActionResult {
@@ -29,6 +29,8 @@ pub(super) async fn pause(local: &Arc<LocalNode>, grain: GrainId, grace: Span) -
         let pending = next.app.pending.take().ok_or("the update has ended")?;
         next.spec = pending.version.applied_to(next.spec);
         apps::stage_next(local, &next, &shared::attach(local, &next).await?.devices).await?;
+        // With the next plan in place, no further snapshot freezes or thaws the grain.
+        drop(freeze::exclude(local, grain).await);
         run::deliver_secrets(local, &next).await?;
         local.agent.with(|state| {
             state.apply_update(Update::Stopping(grain, clock::wall()));

@@ -40,18 +40,22 @@ impl Containers {
         }
     }
 
-    /// Does the same, but fails if the grain is frozen. No program starts in it then, so the caller would wait until it
-    /// is thawed.
+    /// Does the same, but fails if the grain stays frozen for longer than a snapshot takes. No program starts in it then,
+    /// so the caller would wait until it is thawed.
     pub(super) async fn unfrozen_init(
         &self,
         grain: GrainId,
     ) -> CauseResult<(InstanceRecord, Process)> {
         let (record, init) = self.running_init(grain).await?;
-        if record.scope.as_ref().is_some_and(|scope| scope.group().is_frozen().unwrap_or(false)) {
-            return Err(RuntimeCause::NotReady {
-                what: "the grain is frozen".to_owned(),
-                hint: "try again when it is resumed".to_owned(),
-            });
+        let limit = Instant::now() + BEGIN;
+        while record.scope.as_ref().is_some_and(|it| it.group().is_frozen().unwrap_or(false)) {
+            if Instant::now() >= limit {
+                return Err(RuntimeCause::NotReady {
+                    what: "the grain is frozen".to_owned(),
+                    hint: "try again when it is resumed".to_owned(),
+                });
+            }
+            sleep(Duration::from_millis(20)).await;
         }
         Ok((record, init))
     }

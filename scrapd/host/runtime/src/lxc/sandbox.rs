@@ -112,7 +112,7 @@ impl Sandbox for Containers {
         let scope = self.keepers.running_scope(grain).await?;
         let what = "cannot freeze its cgroup";
         let freeze = scope.clone();
-        blocking_step(what, move || freeze.group().freeze()).await?;
+        blocking_step(what, move || freeze.group().set_frozen(true)).await?;
         let limit = Instant::now() + FREEZE;
         loop {
             let probe = scope.clone();
@@ -129,11 +129,7 @@ impl Sandbox for Containers {
 
     async fn thaw(&self, grain: GrainId) -> CauseResult<()> {
         let scope = self.keepers.running_scope(grain).await?;
-        let thaw = move || {
-            scope.group().thaw();
-            Ok(())
-        };
-        blocking_step("cannot thaw its cgroup", thaw).await
+        blocking_step("cannot thaw its cgroup", move || scope.group().set_frozen(false)).await
     }
 
     async fn exec(&self, exec: &Exec) -> CauseResult<ExecChild> {
