@@ -264,7 +264,7 @@ echo one >$AT/a && zfs snapshot $NAME@old && zfs hold keep $NAME@old
 zfs create $NAME/kids && zfs create -o atime=off \"$NAME/kids/Old ones\" && zfs create -o canmount=off $NAME/shelf
 echo two >$AT/kids/b && zfs snapshot -r $NAME@both && echo three >$AT/c";
 /// ZFS removes and creates mount points, which changes the times of their folders.
-const DESCRIBE: &str = "zfs get -rH -s local,received all $NAME | sort
+const DESCRIBE: &str = "zfs get -rH -s local,received all $NAME | grep -vw setuid | sort
 zfs get -rH guid,mounted,mountpoint,userrefs,readonly,canmount $NAME
 find $AT -printf '%p %u %m\\n' -type f -printf '%p %T@\\n' | sort; grep -r . $AT | sort";
 
@@ -297,6 +297,7 @@ async fn adopted_dataset_returns_unchanged_and_jails_write_to_volumes() -> anyho
     ctl(&lab, "rm player writer --purge --yes").await?;
     ctl(&lab, "volume release films --yes").await?;
     assert_eq!(on_ada(DESCRIBE).await?, before);
+    assert_eq!(on_ada("zfs get -H -o value setuid $NAME").await?, "off\n");
     protect_children(&lab, &name).await?;
 
     lab.sh("client", &format!("cd '{dir}'{PACK_JAIL}")).await?;

@@ -17,6 +17,7 @@ use tracing::{debug, info, warn};
 use super::actions::sleep_until_next_round;
 use crate::local::LocalNode;
 use crate::local::agent_state::prepared_copies::{Preparation, PreparedCopies};
+use crate::local::datasets::dataset_options;
 use crate::logging::chain;
 
 /// Starts to prepare copies.
@@ -57,7 +58,14 @@ async fn prepare_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
     loop {
         while let Some(next) = next_preparation(&local) {
             let (grain, prepared) = (next.grain, next.prepared);
-            let work = local.host.datasets.set_prepared(grain, prepared);
+            let options = local.consensus.read(|it| it.grains.get(&grain).map(dataset_options));
+            let work = async {
+                // The files of a volume never appear without its options.
+                if let Some(options) = options.filter(|it| prepared && it.is_shared) {
+                    local.host.datasets.set_options(grain, options).await?;
+                }
+                local.host.datasets.set_prepared(grain, prepared).await
+            };
             let result = tokio::select! {
                 result = work => result,
                 // The next start of the daemon removes incomplete files.

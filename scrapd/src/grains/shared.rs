@@ -85,6 +85,9 @@ async fn source_of(
 ) -> Result<PathBuf, BoxError> {
     let missing = || format!("`{}` is not available on this node", mount.source());
     if let Some(name) = mount.directory.clone() {
+        if !mount.read_only {
+            protect(local, &name).await?;
+        }
         let host = local.host.clone();
         let found = on_own_thread(move || host.offer.directory(&name).map(Path::to_owned));
         return Ok(found.await?.ok_or_else(missing)?);
@@ -96,6 +99,24 @@ async fn source_of(
         cluster.volume_named(mount.name.as_ref()?).filter(|_| is_here).map(|it| it.id)
     });
     mount_volume(local, volume.ok_or_else(missing)?).await
+}
+
+async fn protect(local: &LocalNode, directory: &Name) -> Result<(), BoxError> {
+    let (host, name) = (local.host.clone(), directory.clone());
+    let protected = on_own_thread(move || host.offer.protect(&name)).await?;
+    protected.map_err(|error| format!("cannot mount `{directory}` with nosuid: {error}").into())
+}
+
+/// Protects the directories that any grain can write to. Its programs stay in them when it stops, or the node reboots.
+async fn protect_all(local: &LocalNode) {
+    let writable: BTreeSet<Name> = local.consensus.read(|cluster| {
+        let mounts = cluster.grains.values().flat_map(|it| &it.program().volumes);
+        mounts.filter(|it| !it.read_only).filter_map(|it| it.directory.clone()).collect()
+    });
+    for name in writable {
+        // The start of the grain reports an error.
+        drop(protect(local, &name).await);
+    }
 }
 
 /// Mounts a volume on this node with its children in it, and returns its path.
@@ -199,6 +220,7 @@ pub(crate) async fn maintain(local: Arc<LocalNode>, shutdown: CancellationToken)
         loop {
             let host = local.host.clone();
             directories.send_replace(on_own_thread(move || host.offer.directories()).await.ok());
+            protect_all(&local).await;
             tokio::time::sleep(SCAN_EVERY * 5).await;
         }
     };

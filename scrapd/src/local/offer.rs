@@ -1,11 +1,13 @@
 //! The devices, the directories and the network that this node can attach to grains.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use scrap_host::net::{GATEWAY4, read_lan, tunnel};
 use scrap_host::os::devices::{DeviceTree, is_available};
+use scrap_host::runtime::forbid_setuid;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_schema::id::Name;
 use scrap_schema::node::{NodeOffer, NodeRole};
@@ -19,6 +21,7 @@ pub struct Offer {
     named: BTreeMap<Name, PathBuf>,
     /// Whether the grains have a `/dev` of their own. Other programs can open every device of the node anyway.
     is_isolated: bool,
+    has_containers: bool,
     lacks_idmap: Option<String>,
     uplink: Option<String>,
     /// Where the proxy on this node reaches its API.
@@ -40,6 +43,7 @@ impl Offer {
             directories: config.directories.clone(),
             named: config.devices.clone(),
             is_isolated: matches!(runtime, Some(RuntimeBackend::Lxc | RuntimeBackend::Jail)),
+            has_containers: runtime == Some(RuntimeBackend::Lxc),
             lacks_idmap: datasets.lacks_idmap().filter(|_| runtime == Some(RuntimeBackend::Lxc)),
         }
     }
@@ -68,6 +72,11 @@ impl Offer {
     /// Returns the path of a directory if it is available. Blocks while its file server does not answer.
     pub(crate) fn directory(&self, name: &Name) -> Option<&Path> {
         self.directories.get(name).map(PathBuf::as_path).filter(|path| is_available(path))
+    }
+
+    /// Lets the node ignore the setuid bits in a directory that containers can change. Blocks in the same way.
+    pub(crate) fn protect(&self, name: &Name) -> io::Result<()> {
+        self.directory(name).filter(|_| self.has_containers).map_or(Ok(()), forbid_setuid)
     }
 
     /// Returns the names of the available directories. Blocks in the same way.

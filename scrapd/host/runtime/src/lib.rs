@@ -51,6 +51,7 @@ pub(crate) use error::{CauseResult, deadline_passed, memory_in_use, no_console, 
 pub use error::{Result, RuntimeCause, RuntimeError};
 pub use mounts::{
     DEVICE_FOLDER, Device, IMAGE_FOLDER, Mount, SharedOwners, can_map_owners, device_links,
+    forbid_setuid,
 };
 pub use scrap_schema::api::ServiceActivity as Activity;
 pub use service_action::ServiceAction;

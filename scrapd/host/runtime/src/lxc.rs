@@ -32,7 +32,7 @@ use crate::supervised::Supervised;
 pub use crate::keepers::OpenError;
 pub(crate) use copy::{enter, enter_at_rest};
 pub use services::parse_output;
-pub(crate) use stage::can_map_owners;
+pub(crate) use stage::{can_map_owners, forbid_setuid};
 
 mod apparmor;
 mod config;

@@ -70,6 +70,21 @@ pub fn can_map_owners(folder: &Path) -> io::Result<bool> {
     }
 }
 
+/// Mounts a directory of the node with `nosuid`, unless it has this option. A container that writes to it can create
+/// setuid programs of any user of the node.
+///
+/// # Errors
+/// Returns an error if the mount cannot be changed.
+pub fn forbid_setuid(folder: &Path) -> io::Result<()> {
+    cfg_select! {
+        target_os = "linux" => crate::lxc::forbid_setuid(folder),
+        _ => {
+            let _ = folder;
+            Ok(())
+        }
+    }
+}
+
 /// The folder of a container in which shared mounts can be added and removed while it runs.
 pub const IMAGE_FOLDER: &str = "/run/images";
 

@@ -200,6 +200,7 @@ impl DirBackend {
     ) -> files::Result<()> {
         let (_staging, new) = self.stage("create")?;
         files::make_dir(&new.head(), 0o755)?;
+        new.restrict(options)?;
         new.save(&Meta::new(role, epoch, options))?;
         self.move_into_place(id, &new)
     }

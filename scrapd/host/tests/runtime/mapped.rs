@@ -3,10 +3,10 @@
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
-use rustix::fs::{XattrFlags, getxattr, setxattr};
+use rustix::fs::{StatVfsMountFlags, XattrFlags, getxattr, setxattr, statvfs};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use scrap_host::os::ids::IdRange;
-use scrap_host::runtime::{Exec, Mount, Runtime, Start, System};
+use scrap_host::runtime::{Exec, Mount, Runtime, Start, System, forbid_setuid};
 use scrap_schema::unit::Span;
 
 use crate::bench::{Bench as _, WEB, copy_folder};
@@ -24,6 +24,7 @@ mod contained_tests {
     super::contained! {
         files_keep_the_ids_of_the_template
         owners_are_changed_without_idmapped_mounts
+        offered_directory_gets_nosuid_but_not_its_parent
     }
 }
 
@@ -41,6 +42,22 @@ async fn clone_of_template() -> LxcBench {
     symlink("busybox", root.join("bin/su")).unwrap();
     bench.runtime.prepare_template(&bench.data(), true).await.unwrap();
     bench
+}
+
+async fn offered_directory_gets_nosuid_but_not_its_parent() {
+    let bench = LxcBench::new().await;
+    let (disk, films) = (bench.data().join("disk"), bench.data().join("disk/films"));
+    fs::create_dir(&disk).unwrap();
+    mount("disk", &disk, "tmpfs", MountFlags::empty(), None).unwrap();
+    fs::create_dir(&films).unwrap();
+    let has_nosuid = || {
+        [&disk, &films].map(|it| statvfs(it).unwrap().f_flag.contains(StatVfsMountFlags::NOSUID))
+    };
+    forbid_setuid(&films).unwrap();
+    assert_eq!(has_nosuid(), [false, true]);
+    forbid_setuid(&disk).unwrap();
+    assert_eq!(has_nosuid(), [true, true]);
+    unmount(&disk, UnmountFlags::DETACH).unwrap();
 }
 
 async fn start(bench: &LxcBench, system: System) {

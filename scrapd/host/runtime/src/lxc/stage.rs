@@ -199,6 +199,24 @@ pub(super) fn can_clear_nodev(root: &Path) -> bool {
         && open_tree(CWD, root, TREE).is_ok_and(|tree| owners::clear_nodev(&tree.into()).is_ok())
 }
 
+/// See [`crate::forbid_setuid`].
+pub(crate) fn forbid_setuid(folder: &Path) -> io::Result<()> {
+    if statvfs(folder)?.f_flag.contains(StatVfsMountFlags::NOSUID) {
+        return Ok(());
+    }
+    match owners::forbid_setuid(&fs::File::open(folder)?) {
+        // The folder is not the top of a mount. Its own mount leaves the rest of the file system as it is.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            let tree = fs::File::from(open_tree(CWD, folder, TREE)?);
+            owners::forbid_setuid(&tree)?;
+            let flags =
+                MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
+            Ok(move_mount(&tree, "", CWD, folder, flags)?)
+        }
+        result => result,
+    }
+}
+
 /// See [`crate::can_map_owners`].
 pub(crate) fn can_map_owners(folder: &Path) -> io::Result<bool> {
     let name = rustix::system::uname();

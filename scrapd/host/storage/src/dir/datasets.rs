@@ -69,7 +69,11 @@ impl Datasets for DirDatasets {
             meta.record_size = options.record_size;
             Ok(())
         };
-        self.locked(id, "set the limits of", move |inner| inner.change(id, change)).await
+        let set = move |inner: &DirBackend| {
+            inner.change(id, change)?;
+            inner.folder(id).restrict(options)
+        };
+        self.locked(id, "set the limits of", set).await
     }
 
     async fn set_properties(

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use scrap_host_os::files::if_present;
@@ -147,6 +148,15 @@ pub(super) struct Folder {
 }
 
 impl Folder {
+    /// Lets only the user of the daemon enter a volume. Grains can create setuid programs of any user of the node in it.
+    pub(super) fn restrict(&self, options: DatasetOptions) -> Result<()> {
+        if options.is_shared {
+            let private = fs::Permissions::from_mode(0o700);
+            fs::set_permissions(&self.path, private).map_err(path_error("protect", &self.path))?;
+        }
+        Ok(())
+    }
+
     pub(super) fn head(&self) -> PathBuf {
         self.path.join("head")
     }

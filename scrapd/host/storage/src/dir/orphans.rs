@@ -209,6 +209,7 @@ pub(super) fn stage_clone(
     let source = inner.folder(from);
     let row = source.existing_meta()?.snapshot_record(guid)?.clone();
     let (staging, new) = inner.stage("clone")?;
+    new.restrict(options)?;
     new.link_from(&source, std::slice::from_ref(&row))?;
     let mut meta = Meta::new(StoredRole::Owner, epoch, options);
     meta.set_origin(row.clone());

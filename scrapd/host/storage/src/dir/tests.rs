@@ -292,3 +292,18 @@ async fn new_head_has_an_index_of_unchanged_files() {
     let stat = rustix::fs::stat(pool.path(WEB).join("a")).unwrap();
     assert!(known.index.stats[&"a".parse().unwrap()].proves_unchanged(&stat));
 }
+
+#[tokio::test]
+async fn other_users_cannot_enter_a_volume() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let (_root, pool) = pool().await;
+    let (plain, volume) = (DatasetOptions::default(), GrainId(2));
+    let shared = DatasetOptions { is_shared: true, ..plain };
+    let mode = |grain| fs::metadata(files::parent(&pool.path(grain))).unwrap().mode() & 0o777;
+    pool.create(WEB, Epoch(1), plain).await.unwrap();
+    pool.create(volume, Epoch(1), shared).await.unwrap();
+    assert_eq!((mode(WEB), mode(volume)), (0o711, 0o700));
+    pool.set_options(WEB, shared).await.unwrap();
+    assert_eq!(mode(WEB), 0o700);
+}

@@ -227,8 +227,10 @@ impl ZfsBackend {
         for bookmark in &found.snaps.bookmarks {
             self.tools.zfs(&["destroy", &bookmark.full]).await?;
         }
-        self.restore_properties(found.id, &Adopted { name: found.name.clone(), ..record.clone() })
-            .await?;
+        let mut former = Adopted { name: found.name.clone(), ..record.clone() };
+        // Grains can have left setuid programs of any user of the node.
+        former.properties.insert("setuid".to_owned(), "off".to_owned());
+        self.restore_properties(found.id, &former).await?;
         self.tools.zfs(&["rename", &found.name, name]).await?;
         remove_mountpoint(self.names.mountpoint(found.id)).await?;
         self.finish_return(found.id, record).await

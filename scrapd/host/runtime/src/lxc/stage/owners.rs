@@ -91,6 +91,11 @@ pub(super) fn restrict(tree: &File, access: Access, users: Option<&File>) -> io:
     set_attributes(tree, [set, 0, PRIVATE, users])
 }
 
+/// Lets the node ignore the setuid bits in a mount, and in those below it.
+pub(super) fn forbid_setuid(mount: &File) -> io::Result<()> {
+    set_attributes(mount, [NO_SETUID, 0, 0, 0])
+}
+
 /// Removes `nodev` from a detached root file system. The kernel would lock this flag for the container, and reject the
 /// read-only bind mounts of a nested Docker, which omit it. A container cannot create device files anyway.
 pub(super) fn clear_nodev(tree: &File) -> io::Result<()> {
