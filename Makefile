@@ -141,6 +141,7 @@ test-real: ## As root: install the package in virtual machines with OpenZFS, and
 	@tests/vm/upgrade
 	@tests/vm/systems
 	@tests/vm/disks
+	@tests/vm/one-disk
 	@tests/vm/encryption
 
 test-arm: ## As root: run the packages in a cluster of virtual x86 and ARM machines

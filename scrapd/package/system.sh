@@ -213,20 +213,16 @@ print_first_steps() {
   echo "The manual begins at $PREFIX/share/doc/scrap/README.md."
 }
 
-# The backends of a node cannot be changed later, so the commands always select containers on ZFS.
 print_steps_for_containers() {
   page=$PREFIX/share/doc/scrap/docs/containers.md
-  case $pools in '') pool=tank ;; *' '*) pool=POOL ;; *) pool=$pools ;; esac
-  echo
-  [ -n "$pools" ] || echo '  zpool create -o ashift=12 tank /dev/disk/by-id/DISK'
-  printf '  scrapd init --dataset %s/scrap\n  service scrapd start\n\n' "$pool"
+  case $pools in '') option='' ;; *' '*) option=' --dataset POOL/scrap' ;; *) option=" --dataset $pools/scrap" ;; esac
+  printf '\n  scrapd init%s\n  service scrapd start\n\n' "${option:- --no-ask}"
   has_program zpool || echo "Before that, install ZFS as $page describes."
   has_program lxc-start || echo "Before that, install LXC and the other packages that $page lists."
-  [ "$pool" != POOL ] || echo "Replace POOL with one of: $pools."
-  [ -n "$pools" ] || cat <<'TEXT'
-Replace DISK with an empty disk, which is erased. To try SCRAP without ZFS, use "scrapd init --containers" instead of
-the first two commands. The storage cannot be changed later.
-TEXT
+  case $pools in
+    '') echo 'This creates a ZFS pool in a file. To use an empty disk instead, add "--erase DISK".' ;;
+    *' '*) echo "Replace POOL with one of: $pools." ;;
+  esac
 }
 
 # Prints how to move the data of an earlier node out of the way of a new cluster. Fails if there is none.
@@ -301,6 +297,13 @@ $adopted
   for try in 1 2 3 4 5; do zfs destroy -r $(quote "$dataset") && break; sleep 1; done"
 }
 
+keep_pool_files() {
+  for file in /var/lib/scrap-pools/*.img; do
+    [ ! -e "$file" ] || keep "the ZFS pool in $file, with all its data" \
+      "zpool export $(quote "$(basename "$file" .img)") && rm $(quote "$file")"
+  done
+}
+
 # Deletes the identity and the databases. Selects them by name, because the directory can contain other files.
 purge_data_dir() {
   [ -d "$data" ] || return 0
@@ -362,6 +365,7 @@ purge_node() {
     fail "cannot purge $data: process $(cat "$data/lock") uses it" 'stop this process, then repeat the purge'
   fi
   keep_datasets
+  keep_pool_files
   purge_run_dir
   purge_data_dir
   delete "$CONFIG" /var/cache/scrap/templates /var/log/scrapd.log /var/log/scrapd.log.*

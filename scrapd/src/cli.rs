@@ -181,6 +181,7 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
         false => None,
     };
     let mut config = load(&args.config)?;
+    first_config::require_backends(&config, &args.config.config)?;
     if let Some(preset) = args.timing_preset {
         config.timing = preset.timing();
     }
@@ -214,9 +215,6 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
         service::print_dashboard_link().await;
     } else {
         print_line(format!("start the node with {START_COMMAND}"));
-        if needs_config {
-            questions::print_ask_hint(&args, &config.data_dir);
-        }
     }
     Ok(())
 }
@@ -231,6 +229,7 @@ async fn join(mut args: Join) -> anyhow::Result<()> {
         false => None,
     };
     if let Some(invited) = &invited {
+        first_config::check_fits(&args.machine, invited)?;
         questions::for_join(&mut args, invited).await?;
     }
     let disk_key = NewDiskKey::for_sources(&args.steps.encrypt).await?;
@@ -239,6 +238,9 @@ async fn join(mut args: Join) -> anyhow::Result<()> {
         None => None,
     };
     let config = load(&args.config)?;
+    if !args.again {
+        first_config::require_backends(&config, &args.config.config)?;
+    }
     let encryption = setup::check_storage(&config, disk_key.as_ref()).await?;
     setup::join(&config, &invitation, limit, args.again, disk_key).await?;
     created

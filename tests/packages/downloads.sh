@@ -138,7 +138,7 @@ downloads_install_and_upgrade() {
 
   step 'a second run changes nothing, and a wrong address keeps the source'
   connect ada
-  on ada 'scrapd init && service scrapd start'
+  on ada 'scrapd init --directories --no-isolation && service scrapd start'
   on ada "$(installer current --minimal)"
   printed 'already the newest version'
   not_printed 'scrapd init'
@@ -189,7 +189,7 @@ downloads_install_archive() {
   step 'without apt, the script installs the archive, and replaces the daemon at its second run'
   on ada "$(installer current)"
   equal "${output##*$'\n'}" 'Unless this machine joins a cluster, run next: scrapd init'
-  on ada "scrapd init && service scrapd start && $(installer current)"
+  on ada "scrapd init --directories --no-isolation && service scrapd start && $(installer current)"
   printed 'scrapd was restarted'
 }
 

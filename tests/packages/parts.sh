@@ -19,9 +19,12 @@ run_printed_commands() {
   on "$1" "$commands"
 }
 
+# The options for a machine that has neither ZFS nor LXC.
+EVALUATION='--directories --no-isolation'
+
 # Runs the printed commands on a machine that has neither ZFS nor LXC.
 run_printed_commands_for_processes() {
-  output=$(sed '/^  zpool create/d; s/^\(  scrapd init\) --dataset.*/\1/' <<<"$output")
+  output=$(sed "s/^  scrapd init .*/  scrapd init $EVALUATION/" <<<"$output")
   run_printed_commands "$1"
 }
 
@@ -95,8 +98,7 @@ test_debian() {
 debian_creates_cluster() {
   step 'installation prints commands for containers on ZFS, and starts nothing'
   on ada "$INSTALL"
-  equal "$(printed_commands)" \
-    $'zpool create -o ashift=12 tank /dev/disk/by-id/DISK\nscrapd init --dataset tank/scrap\nservice scrapd start'
+  equal "$(printed_commands)" $'scrapd init --no-ask\nservice scrapd start'
   printed 'install ZFS'
   printed 'install LXC'
   printed 'scrapctl node add NAME'
@@ -106,6 +108,10 @@ debian_creates_cluster() {
   rejected ada 6 'service scrapd start'
   printed 'scrapd init'
   on ada 'RUNLEVEL=2 /etc/rc2.d/S??scrapd start'
+
+  step 'without ZFS, init chooses no other storage'
+  rejected ada 2 'scrapd init'
+  printed 'add `--directories`'
 
   step 'the printed commands start a cluster that runs a grain'
   output=$first_steps
@@ -130,7 +136,10 @@ debian_creates_cluster() {
   step 'the printed command joins a second machine'
   on ben "$INSTALL"
   on ada 'scrapctl node add ben'
-  on ben "$(grep '| scrapd join' <<<"$output")"
+  local line
+  line=$(grep '| scrapd join' <<<"$output")
+  rejected ben 2 "$line"
+  on ben "${line/scrapd join/scrapd join $EVALUATION}"
   on ben 'service scrapd status || service scrapd start'
   on ada 'scrapctl wait node/ben --for online --timeout 1m'
 }
@@ -270,7 +279,7 @@ test_replace() {
   new_machine ada
   connect ada
   step 'the package replaces an archive with the printed command, and the grain keeps running'
-  on ada "$UNPACK && ./install && scrapd init && service scrapd start"
+  on ada "$UNPACK && ./install && scrapd init $EVALUATION && service scrapd start"
   launch_grain
   on ada "$INSTALL"
   replaces_daemon "$(printed_commands)"

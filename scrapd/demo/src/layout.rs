@@ -247,6 +247,7 @@ impl DemoNode {
             catalogue: std::env::var("SCRAP_CATALOGUE").ok(),
             labels: BTreeMap::from([("zone", format!("zone-{}", self.name))]),
             listen: BTreeMap::from([("api", self.api), ("peer", self.peer)]),
+            host: BTreeMap::from([("datasets", "dir"), ("runtime", "process")]),
         };
         toml::to_string(&settings).context("cannot write the configuration of a node")
     }
@@ -262,6 +263,7 @@ struct NodeConfig<'a> {
     catalogue: Option<String>,
     labels: BTreeMap<&'static str, String>,
     listen: BTreeMap<&'static str, SocketAddr>,
+    host: BTreeMap<&'static str, &'static str>,
 }
 
 #[cfg(test)]

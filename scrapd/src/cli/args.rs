@@ -9,7 +9,7 @@ use scrap_schema::id::Name;
 use scrap_schema::spec::Range;
 use scrap_schema::time::Timestamp;
 use scrap_schema::timing::Preset;
-use scrap_schema::unit::Span;
+use scrap_schema::unit::{Bytes, Span};
 
 use crate::config::DEFAULT_PATH;
 use crate::trust::KeySource;
@@ -34,17 +34,17 @@ pub struct Cli {
 pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
     ///
-    /// Creates the configuration file if it does not exist. If you type it in a terminal without --dataset, --containers
-    /// and --erase, it asks for the storage, the encryption and the addresses of grains, and starts the node. Scripts get
-    /// no question.
+    /// Creates the configuration file if it does not exist. If you type it in a terminal without an option for the
+    /// storage, it asks for the storage, the encryption and the addresses of grains, and starts the node. Scripts get no
+    /// question: grains run as containers in the ZFS pool of the machine, or in a new pool in a file if it has none.
     #[command(
         after_help = "Examples:\n  scrapd init\n  scrapd init --erase /dev/sdb --addresses auto --start"
     )]
     Init(Init),
     /// Join a running cluster as a new node
     ///
-    /// Creates the configuration file if it does not exist, with the name and the role of the invitation, and with the
-    /// kind of storage that the cluster uses.
+    /// Creates the configuration file if it does not exist, with the name and the role of the invitation. The storage
+    /// is chosen as by `scrapd init`.
     Join(Join),
     /// Recover from the loss of a majority of the voters, or of the whole cluster
     ///
@@ -106,28 +106,43 @@ pub struct MachineOptions {
     /// grains still use the default
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
-    /// Run grains as containers, and store them below this ZFS dataset, such as tank/scrap. Without it, the grains of a
-    /// new cluster are ordinary programs in ordinary directories, for evaluation
+    /// Store grains below this ZFS dataset, such as tank/scrap [default: `scrap` in the only pool]
     #[arg(long, value_name = "DATASET")]
     pub dataset: Option<String>,
-    /// Run grains as containers even without --dataset. Their snapshots are slow and not atomic then, so this is for
-    /// evaluation
-    #[arg(long)]
-    pub containers: bool,
-    /// Create a ZFS pool on this empty disk, such as /dev/sdb; repeat it for several disks. The pool is that of
-    /// --dataset, or `tank`
+    /// Create a ZFS pool on this empty disk, partition or logical volume, such as /dev/sdb; repeat it for several disks.
+    /// The pool is that of --dataset, or `tank`
     #[arg(long, value_name = "DISK")]
     pub erase: Vec<PathBuf>,
     /// Redundancy of a pool on several disks [default: mirror]
     #[arg(long, value_name = "LAYOUT", requires = "erase")]
     pub layout: Option<super::layout::Layout>,
+    /// Create the ZFS pool in a file of this size, such as 200GiB [default on a machine without a pool: half of the free
+    /// space]
+    #[arg(long, value_name = "SIZE", conflicts_with = "erase")]
+    pub pool_file: Option<Bytes>,
+    /// Store grains in ordinary directories instead of ZFS. Their snapshots are slow and not always atomic, so this is
+    /// for evaluation
+    #[arg(long, conflicts_with_all = ["dataset", "erase", "pool_file"])]
+    pub directories: bool,
+    /// Run grains as containers. This is the default, unless the other nodes run none
+    #[arg(long)]
+    pub containers: bool,
+    /// Run grains as root without isolation, instead of as containers. This is for evaluation
+    #[arg(long, conflicts_with = "containers")]
+    pub no_isolation: bool,
 }
 
 impl MachineOptions {
-    /// Returns whether the options choose the storage for containers.
+    /// Returns whether the options choose the storage.
     #[must_use]
     pub fn has_storage(&self) -> bool {
-        self.dataset.is_some() || self.containers || !self.erase.is_empty()
+        self.dataset.is_some() || self.creates_pool() || self.directories
+    }
+
+    /// Returns whether the options request a new pool.
+    #[must_use]
+    pub fn creates_pool(&self) -> bool {
+        !self.erase.is_empty() || self.pool_file.is_some()
     }
 }
 

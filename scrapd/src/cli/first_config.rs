@@ -15,7 +15,7 @@ use scrap_schema::node::NodeRole;
 use super::args::MachineOptions;
 use super::setup::usage;
 use super::storage;
-use crate::config::DEFAULT_PATH;
+use crate::config::{Config, DEFAULT_PATH, system_runtime};
 use crate::data_dir::write_whole;
 
 /// The settings of a new file.
@@ -56,13 +56,26 @@ pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result
     if is_missing && path == Path::new(DEFAULT_PATH) {
         return Ok(true);
     }
-    let MachineOptions { name, interface, dataset, containers, erase, layout: _ } = options;
+    let MachineOptions {
+        name,
+        interface,
+        dataset,
+        erase,
+        layout: _,
+        pool_file,
+        directories,
+        containers,
+        no_isolation,
+    } = options;
     let given = [
         name.as_ref().map(|_| "--name"),
         interface.as_ref().map(|_| "--interface"),
         dataset.as_ref().map(|_| "--dataset"),
         containers.then_some("--containers"),
         erase.first().map(|_| "--erase"),
+        pool_file.map(|_| "--pool-file"),
+        directories.then_some("--directories"),
+        no_isolation.then_some("--no-isolation"),
     ];
     let Some(option) = given.into_iter().flatten().next() else { return Ok(false) };
     let path = path.display();
@@ -80,6 +93,48 @@ pub(super) fn is_needed(path: &Path, options: &MachineOptions) -> anyhow::Result
     })
 }
 
+/// Returns an error unless the options name the backends for evaluation that the other nodes use.
+pub(super) fn check_fits(options: &MachineOptions, invited: &InvitationView) -> anyhow::Result<()> {
+    let needs_directories = !invited.zfs && invited.role != NodeRole::Witness;
+    if needs_directories && !options.directories {
+        return Err(usage(
+            "the other nodes store grains in ordinary directories, and could not copy them to ZFS",
+            "to evaluate SCRAP in this way, add `--directories`, and omit the options for ZFS. Real services need a cluster on ZFS",
+        ));
+    }
+    if invited.zfs && invited.role != NodeRole::Witness && options.directories {
+        let what = "the other nodes use ZFS, and could not copy grains to ordinary directories";
+        return Err(usage(what, "omit `--directories`"));
+    }
+    let names_runtime = options.containers || options.no_isolation;
+    if invited.role == NodeRole::Data && !invited.containers && !names_runtime {
+        return Err(usage(
+            "the other nodes run no containers, so their grains would run as root on this machine",
+            "to allow this, add `--no-isolation`. To run only containers here, add `--containers`",
+        ));
+    }
+    Ok(())
+}
+
+/// Returns an error if the configuration of a new node gets a backend for evaluation without naming it.
+pub(super) fn require_backends(config: &Config, path: &Path) -> anyhow::Result<()> {
+    let (key, default, risk, safe) = match config.role {
+        NodeRole::Data | NodeRole::Storage if !config.host.names_datasets => {
+            ("datasets", "dir", "snapshots would not be atomic", "zfs")
+        }
+        NodeRole::Data if !config.host.names_runtime => {
+            ("runtime", "process", "grains would run without isolation", system_runtime())
+        }
+        NodeRole::Data | NodeRole::Storage | NodeRole::Witness => return Ok(()),
+    };
+    Err(usage(
+        format!("`{}` has no `{key}`, so {risk}", path.display()),
+        format!(
+            "under `[host]`, set `{key} = \"{safe}\"`, or `{key} = \"{default}\"` for evaluation"
+        ),
+    ))
+}
+
 /// Creates the file, for the first node of a cluster or for an invited one.
 pub(super) async fn create(
     options: &MachineOptions,
@@ -89,20 +144,11 @@ pub(super) async fn create(
     require_root()?;
     let name = name(options, invitation)?;
     let interface = interface(options.interface.as_deref())?;
-    let dataset = match (role, options.erase.is_empty()) {
-        (NodeRole::Witness, _) => None,
-        (_, false) if invitation.is_some_and(|it| !it.zfs) => {
-            let what = "the other nodes do not use ZFS, and could not copy data to a pool";
-            return Err(usage(what, "omit `--erase`"));
-        }
-        (_, false) => Some(storage::create_pool(options).await?),
-        (_, true) if options.dataset.is_some() || invitation.is_some_and(|it| it.zfs) => {
-            Some(storage::dataset(options.dataset.as_deref(), &storage::pools().await?)?)
-        }
-        (_, true) => None,
+    let dataset = match role == NodeRole::Witness || options.directories {
+        true => None,
+        false => Some(storage::choose(options).await?),
     };
-    let containers = invitation.map_or(dataset.is_some(), |invitation| invitation.containers);
-    let containers = (containers || options.containers) && role == NodeRole::Data;
+    let containers = role == NodeRole::Data && !options.no_isolation;
     let settings = Settings { name, role, interface, dataset, containers };
     write(Path::new(DEFAULT_PATH), &settings.text())?;
     Ok(CreatedConfig(Some(settings)))
@@ -199,7 +245,7 @@ peer = {peer}
 "
         );
         if self.role != NodeRole::Witness {
-            let runtime = if *containers { crate::config::system_runtime() } else { "process" };
+            let runtime = if *containers { system_runtime() } else { "process" };
             text +=
                 "\n# Do not change these backends while the node has grains or copies.\n[host]\n";
             text += &match dataset {
@@ -235,7 +281,7 @@ peer = {peer}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, DatasetsBackend, RuntimeBackend};
+    use crate::config::{DatasetsBackend, RuntimeBackend};
 
     #[test]
     fn new_configuration_is_valid_and_has_the_settings() {
@@ -252,6 +298,52 @@ mod tests {
             assert_eq!((config.name, config.role), (settings.name, role));
             assert_eq!((config.host.datasets, config.host.runtime), (datasets, runtime));
             assert_eq!(config.host.zfs.map(|zfs| zfs.dataset), settings.dataset);
+        }
+    }
+
+    #[test]
+    fn new_node_gets_no_backend_for_evaluation_that_its_file_omits() {
+        for (more, missing) in [
+            ("", Some("datasets")),
+            ("host.runtime = 'lxc'", Some("datasets")),
+            ("host = {datasets = 'zfs', dataset = 'a/b'}", Some("runtime")),
+            ("host = {datasets = 'dir', runtime = 'process'}", None),
+            ("role = 'storage'", Some("datasets")),
+            ("role = 'storage'\nhost.datasets = 'dir'", None),
+            ("role = 'witness'", None),
+        ] {
+            let config = Config::parse(&format!("data_dir = '/a'\nname = 'ada'\n{more}")).unwrap();
+            let refusal = require_backends(&config, Path::new("f")).err().map(|it| it.to_string());
+            assert_eq!(refusal.as_ref().and_then(|it| it.split('`').nth(3)), missing, "{more}");
+        }
+    }
+
+    #[test]
+    fn invited_node_follows_a_cluster_for_evaluation_only_with_options() {
+        for (role, zfs, containers, words, refusal) in [
+            (NodeRole::Data, true, true, "", None),
+            (NodeRole::Data, true, true, "directories", Some("use ZFS")),
+            (NodeRole::Data, false, true, "containers", Some("ordinary directories")),
+            (NodeRole::Data, false, true, "directories", None),
+            (NodeRole::Data, false, false, "directories", Some("as root")),
+            (NodeRole::Data, false, false, "directories no-isolation", None),
+            (NodeRole::Data, true, false, "containers", None),
+            (NodeRole::Storage, true, false, "", None),
+            (NodeRole::Storage, false, false, "", Some("ordinary directories")),
+            (NodeRole::Witness, false, false, "", None),
+        ] {
+            let options = MachineOptions {
+                directories: words.contains("directories"),
+                containers: words.contains("containers"),
+                no_isolation: words.contains("no-isolation"),
+                ..MachineOptions::default()
+            };
+            let invited = InvitationView { name: None, role, zfs, containers };
+            match (check_fits(&options, &invited), refusal) {
+                (Ok(()), None) => (),
+                (Err(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
+                (result, _) => panic!("{role:?} {zfs} {containers} {words}: {result:?}"),
+            }
         }
     }
 

@@ -3,25 +3,21 @@
 //! **Invariant:** each answer only sets an option, so a script can do the same. Nothing changes before the last answer.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, IsTerminal as _, Write};
-use std::path::Path;
+use std::io::{BufRead, BufReader, Write};
 
 use clap::ValueEnum as _;
-use scrap_host::os::disks::{self, Disk};
+use scrap_host::os::disks::{self, Disk, pool_file};
 use scrap_host::os::lan::Lan;
-use scrap_host::os::sys::advice::ENABLE_ZFS;
 use scrap_host::os::terminal;
 use scrap_host::storage::zfs::{EncryptedRoot, RootState};
 use scrap_schema::api::InvitationView;
 use scrap_schema::node::NodeRole;
-use scrap_schema::text::shell_word;
+use scrap_schema::unit::Bytes;
 
 use super::args::{FirstAddresses, Init, Join, MachineOptions, StepOptions};
 use super::layout::Layout;
 use super::setup::refusal;
-use super::stdout::print_line;
 use super::{first_config, first_network, storage};
-use crate::config::DEFAULT_PATH;
 use crate::trust::KeySource;
 
 /// Asks for the settings of the first node, if a person is there.
@@ -31,7 +27,7 @@ pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
         first_config::uplink(&first_config::interface(args.machine.interface.as_deref())?);
     dialog.ask_name(&mut args.machine, None)?;
     if !args.machine.has_storage() {
-        dialog.ask_storage(&Storage::find(true).await, &mut args.machine)?;
+        dialog.ask_storage(&Storage::find().await?, &mut args.machine)?;
     }
     if args.steps.encrypt.is_empty() && can_encrypt(&args.machine).await {
         args.steps.encrypt = dialog.ask_encryption()?;
@@ -49,23 +45,12 @@ pub(super) async fn for_init(args: &mut Init) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Tells a person who has started `init` through ssh or a script how to get the questions.
-pub(super) fn print_ask_hint(args: &Init, data_dir: &Path) {
-    if std::io::stdout().is_terminal() && !args.steps.no_ask && !args.machine.has_storage() {
-        print_line(format!(
-            "nothing was asked, because this command was not typed into a shell. To choose a disk, do not start the node, but run:\n  \
-             rm -r {DEFAULT_PATH} {} && scrapd init --ask",
-            shell_word(data_dir.display())
-        ));
-    }
-}
-
 /// Asks for the settings of an invited node, if a person is there.
 pub(super) async fn for_join(args: &mut Join, invited: &InvitationView) -> anyhow::Result<()> {
     let Some(mut dialog) = Dialog::open(&args.steps, &args.machine)? else { return Ok(()) };
     dialog.ask_name(&mut args.machine, Some(invited))?;
-    if invited.zfs && invited.role != NodeRole::Witness && !args.machine.has_storage() {
-        dialog.ask_storage(&Storage::find(false).await, &mut args.machine)?;
+    if invited.role != NodeRole::Witness && !args.machine.has_storage() {
+        dialog.ask_storage(&Storage::find().await?, &mut args.machine)?;
     }
     let is_witness = invited.zfs && invited.role == NodeRole::Witness;
     if args.steps.encrypt.is_empty()
@@ -87,17 +72,17 @@ async fn can_encrypt(options: &MachineOptions) -> bool {
 
 /// Where a machine can store grains.
 struct Storage {
-    /// `None`: ZFS is not available.
-    pools: Option<Vec<String>>,
+    pools: Vec<String>,
     disks: Vec<Disk>,
-    allows_directories: bool,
+    /// The free space for a pool in a file.
+    free: Bytes,
 }
 
 #[derive(Clone)]
 enum Choice<'a> {
     Pool(&'a str),
     Disks(Vec<Disk>),
-    Directories,
+    File(Bytes),
 }
 
 /// Returns the item of a list that is numbered from one.
@@ -123,16 +108,18 @@ fn describe_disks(disks: &[Disk]) -> String {
 }
 
 impl Storage {
-    async fn find(allows_directories: bool) -> Self {
-        let disks = disks::list().await.unwrap_or_default();
-        Self { pools: storage::pools().await.ok(), disks, allows_directories }
+    async fn find() -> anyhow::Result<Self> {
+        let (pools, disks) = (storage::pools().await?, disks::list().await.unwrap_or_default());
+        Ok(Self { pools, disks, free: pool_file::free_space().unwrap_or_default() })
     }
 
     fn choices(&self) -> Vec<Choice<'_>> {
-        let pools = self.pools.iter().flatten().map(|pool| Choice::Pool(pool));
-        let disks = self.disks.iter().filter(|it| self.pools.is_some() && it.obstacle().is_none());
-        let directories = self.allows_directories.then_some(Choice::Directories);
-        pools.chain(disks.map(|it| Choice::Disks(vec![it.clone()]))).chain(directories).collect()
+        let pools = self.pools.iter().map(|pool| Choice::Pool(pool));
+        let disks = self.disks.iter().filter(|it| it.obstacle().is_none());
+        // The file could lie in one of the pools, where ZFS can deadlock.
+        let file = storage::file_size(None, self.free).ok().filter(|_| self.pools.is_empty());
+        let disks = disks.map(|it| Choice::Disks(vec![it.clone()]));
+        pools.chain(disks).chain(file.map(Choice::File)).collect()
     }
 }
 
@@ -144,8 +131,8 @@ struct Dialog {
 impl Dialog {
     /// Opens the terminal, because stdin can be a pipe with the invitation. `None`: nothing is to be asked.
     fn open(steps: &StepOptions, options: &MachineOptions) -> anyhow::Result<Option<Self>> {
-        let is_wanted =
-            steps.ask || !steps.no_ask && !options.has_storage() && terminal::is_typed();
+        let is_open = !options.has_storage() && !options.containers;
+        let is_wanted = steps.ask || !steps.no_ask && is_open && terminal::is_typed();
         let terminal = is_wanted.then(|| File::options().read(true).write(true).open("/dev/tty"));
         let Some(Ok(terminal)) = terminal else { return Ok(None) };
         first_config::require_root()?;
@@ -210,15 +197,23 @@ impl Dialog {
         let choices = storage.choices();
         self.list(storage, &choices);
         if choices.is_empty() {
-            let what =
-                "the cluster uses ZFS, and this machine has no pool and no empty disk for one";
-            return Err(refusal(what, "add a disk or create a pool, then repeat this command"));
+            let what = "this machine has no pool, no empty disk, and no room for a pool in a file";
+            return Err(refusal(what, "add a disk or free 2 GiB, then repeat this command"));
         }
-        // Only a single pool is a safe default.
-        let default = storage.pools.as_ref().is_some_and(|all| all.len() == 1).then_some("1");
+        // A default erases nothing, and does not choose among pools.
+        let is_clear = storage.pools.len() == 1 || matches!(choices.as_slice(), [Choice::File(_)]);
+        let default = is_clear.then_some("1");
         match self.ask("Number", default, |text| parse_choice(&choices, text))? {
             Choice::Pool(pool) => options.dataset = Some(format!("{pool}/scrap")),
-            Choice::Directories => options.containers = true,
+            Choice::File(proposal) => {
+                let parse = |text: &str| {
+                    let size = text.parse().map_err(|error| format!("{error}"))?;
+                    storage::file_size(Some(size), storage.free)
+                };
+                let question = "Size of the file, which can grow later, but not shrink";
+                options.pool_file = Some(self.ask(question, Some(&proposal.to_string()), parse)?);
+                options.dataset = Some(storage::dataset_in_new_pool(&storage.pools));
+            }
             Choice::Disks(disks) => {
                 let layout = self.ask_layout(&disks)?;
                 let question =
@@ -226,8 +221,7 @@ impl Dialog {
                 if !self.ask(&question, None, |text| Ok(text == "erase"))? {
                     return self.ask_storage(storage, options);
                 }
-                let pools = storage.pools.as_deref().unwrap_or_default();
-                options.dataset = Some(storage::dataset_in_new_pool(pools));
+                options.dataset = Some(storage::dataset_in_new_pool(&storage.pools));
                 options.erase = disks.into_iter().map(|disk| disk.path).collect();
                 options.layout = layout;
             }
@@ -264,17 +258,19 @@ impl Dialog {
     }
 
     fn list(&mut self, storage: &Storage, choices: &[Choice<'_>]) {
-        self.say("Where should this node store its grains? This cannot be changed later.");
+        self.say("Where should this node store its grains?");
         for (at, choice) in choices.iter().enumerate() {
             let text = match choice {
                 Choice::Pool(pool) => format!("in the ZFS pool `{pool}`, beside its other data"),
-                Choice::Disks(disks) => format!("in a new ZFS pool on the disk {}", describe_disks(disks)),
-                Choice::Directories => "in ordinary directories: only for trying SCRAP, because a copied database can be damaged".to_owned(),
+                Choice::Disks(disks) => {
+                    format!("in a new ZFS pool on the disk {}", describe_disks(disks))
+                }
+                Choice::File(_) => format!(
+                    "in a new ZFS pool in a file on the system disk ({} free), which can move to another disk later",
+                    storage.free.rounded()
+                ),
             };
             self.say(&format!("  {}) {text}", at + 1));
-        }
-        if storage.pools.is_none() {
-            return self.say(&format!("ZFS is not available, so no disk is offered. {ENABLE_ZFS}"));
         }
         for disk in &storage.disks {
             if let Some(obstacle) = disk.obstacle() {
@@ -326,27 +322,39 @@ mod tests {
             serde_json::from_value(disk).unwrap()
         };
         for (pools, answers, expected) in [
-            (Some(&[][..]), "1\nerase\n", "tank/scrap /dev/sdb"),
-            (Some(&[]), "\n0\n3\n1\nyes\n2\n", "directories"),
-            (Some(&[]), "\n\n", "no answer"),
-            (Some(&[]), "1\n", "no answer"),
-            (Some(&["tank"]), "\n", "tank/scrap"),
-            (Some(&["tank"]), "2\nerase\n", "tank2/scrap /dev/sdb"),
-            (Some(&["bpool", "rpool"]), "\n2\n", "rpool/scrap"),
-            (None, "\n1\n", "directories"),
+            (&[][..], "1\nerase\n", "tank/scrap /dev/sdb"),
+            (&[], "\n0\n3\n1\nyes\n2\n\n", "tank/scrap 5GiB"),
+            (&[], "2\nmuch\n10GiB\n8GiB\n", "tank/scrap 8GiB"),
+            (&[], "\n\n", "no answer"),
+            (&[], "1\n", "no answer"),
+            (&["tank"], "\n", "tank/scrap"),
+            (&["tank"], "2\nerase\n", "tank2/scrap /dev/sdb"),
+            (&["tank"], "3\n", "no answer"),
+            (&["bpool", "rpool"], "\n2\n", "rpool/scrap"),
         ] {
             let storage = Storage {
-                pools: pools.map(|all| all.iter().map(|pool| (*pool).to_owned()).collect()),
+                pools: pools.iter().map(|pool: &&str| (*pool).to_owned()).collect(),
                 disks: vec![disk("/dev/sda", Some("ext4")), disk("/dev/sdb", None)],
-                allows_directories: true,
+                free: Bytes(10 << 30),
             };
             let mut options = MachineOptions::default();
             let asked = dialog(answers).ask_storage(&storage, &mut options);
             let mut found: Vec<String> = options.dataset.into_iter().collect();
             found.extend(options.erase.iter().map(|path| path.display().to_string()));
-            found.extend(options.containers.then(|| "directories".to_owned()));
+            found.extend(options.pool_file.map(|size| size.to_string()));
             found.extend(asked.err().map(|_| "no answer".to_owned()));
             assert_eq!(found.join(" "), expected, "{answers:?}");
+        }
+    }
+
+    #[test]
+    fn machine_with_one_disk_gets_a_pool_in_a_file_by_default() {
+        for (free, expected) in [(Bytes(100 << 30), Some(Bytes(50 << 30))), (Bytes(1 << 30), None)]
+        {
+            let storage = Storage { pools: Vec::new(), disks: Vec::new(), free };
+            let mut options = MachineOptions::default();
+            let asked = dialog("\n\n").ask_storage(&storage, &mut options);
+            assert_eq!((asked.is_ok(), options.pool_file), (expected.is_some(), expected));
         }
     }
 
@@ -354,7 +362,7 @@ mod tests {
     fn several_disks_get_a_layout_that_fits_their_number() {
         let disk = |path| json!({"path": path, "size": 1 << 30, "type": "disk", "ro": false});
         let disks = serde_json::from_value(json!(["a", "b", "c", "d"].map(disk))).unwrap();
-        let storage = Storage { pools: Some(Vec::new()), disks, allows_directories: true };
+        let storage = Storage { pools: Vec::new(), disks, free: Bytes(10 << 30) };
         for (answers, count, layout) in [
             ("1 1\n1 5\n1, 2\nerase\n", 2, Some(Layout::Mirror)),
             ("1 2 3\n3\n2\nerase\n", 3, Some(Layout::Raidz1)),

@@ -143,10 +143,11 @@ fn example_contains_the_real_defaults() {
         labels: Labels::new(),
         complete_text: accepted(SMALLEST).complete_text,
         reserve: Reserve::default(),
-        host: HostConfig { keeper: None, guard: None, watchdog: None, ..example.host.clone() },
+        host: accepted(SMALLEST).host,
         ..example.clone()
     };
     assert_eq!(plain, accepted(SMALLEST));
+    assert!(!example.host.names_datasets && !example.host.names_runtime);
     assert_eq!(example.reserve.cpu, Some(MilliCpu(2000)));
     assert_eq!(example.reserve.memory, Some(Bytes(1 << 30)));
 }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use anyhow::Context;
 use scrap_host::backup::BackupDirs;
 use scrap_host::net::{AnyNet, NetSettings};
+use scrap_host::os::disks::pool_file;
 use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::runtime::guard::{AnyGuard, Guard, GuardError, Settings};
 use scrap_host::runtime::jail::JailRuntime;
@@ -30,7 +31,7 @@ use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{Cause, DatasetError, Datasets as _};
 use scrap_host::storage::dir::DirDatasets;
 use scrap_host::storage::mem::MemDatasets;
-use scrap_host::storage::zfs::{EncryptedRoot, ZfsPools, ZfsSettings};
+use scrap_host::storage::zfs::{EncryptedRoot, ZfsPools, ZfsSettings, imported_pools};
 use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
 use scrap_schema::unit::Bytes;
@@ -265,6 +266,9 @@ async fn try_open(
     CertificateManager { consensus, files, .. }: &CertificateManager,
 ) -> Result<Backends, OpenFailure> {
     let timing = consensus.read(|cluster| cluster.target_timing());
+    if let Some(root) = config.root_dataset() {
+        import_pool_file(root).await.map_err(OpenFailure::Transient)?;
+    }
     unlock_datasets(config, files.disk_key()).await.map_err(classify_error)?;
     let host = Arc::new(backends(config, timing, files.disk_key()).await.map_err(classify_error)?);
     let space = host.datasets.space().await.map_err(|error| classify_error(error.into()))?.total;
@@ -291,6 +295,17 @@ fn classify_error(error: anyhow::Error) -> OpenFailure {
         None => error.is::<Cause>() || error.is::<DatasetError>() || error.is::<GuardError>(),
     };
     if passes { OpenFailure::Transient(error) } else { OpenFailure::Permanent(error) }
+}
+
+/// Imports the pool of a dataset if it is in a file of SCRAP, and is not imported yet.
+pub(crate) async fn import_pool_file(dataset: &str) -> anyhow::Result<()> {
+    let pool = dataset.split('/').next().unwrap_or(dataset);
+    let path = pool_file::path(pool);
+    if !path.exists() || imported_pools().await?.iter().any(|it| it == pool) {
+        return Ok(());
+    }
+    let imported = pool_file::import(pool).await;
+    imported.with_context(|| format!("cannot import pool `{pool}` from `{}`", path.display()))
 }
 
 /// Must precede all other backends, because it mounts the folder for images.

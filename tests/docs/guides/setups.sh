@@ -449,7 +449,8 @@ page_sync() { grains; }
 
 page_lease() {
   cluster --bare --nodes 1 --datasets dir
-  printf 'name = "ada"\ndata_dir = "%s"\nrun_dir = "%s"\n' "$work/data" "$work/run" >"$NODES/ada/scrapd.toml"
+  printf 'name = "ada"\ndata_dir = "%s"\nrun_dir = "%s"\nhost = { datasets = "dir", runtime = "process" }\n' \
+    "$work/data" "$work/run" >"$NODES/ada/scrapd.toml"
   allow scrapd
   step 'scrapd init'
   cluster

@@ -86,7 +86,7 @@ impl NodeUnderTest {
             "data_dir = \"{data}\"\nrun_dir = \"{run}\"\nname = \"{name}\"\nrole = \"{role}\"\non_shutdown = \"{on_shutdown}\"\n\
              [labels]\nzone = \"{name}\"\n\
              [listen]\napi = \"127.0.0.1:{api}\"\npeer = \"127.0.0.1:{peer}\"\n\
-             [host]\nkeeper = \"{keeper}\"\n\
+             [host]\ndatasets = \"dir\"\nruntime = \"process\"\nkeeper = \"{keeper}\"\n\
              [fence]\nsettings = \"{root}/fence\"\nagents = \"{root}/agents\"\nhooks = \"{root}/hooks\"\n\
              [reserve]\ncpu = 64\nmemory = \"64GiB\"\ndisk = \"1024GiB\"\n\
              [log]\nfilter = \"{filter}\"\n\

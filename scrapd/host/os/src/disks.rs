@@ -6,6 +6,7 @@
 
 pub mod backing;
 pub mod inventory;
+pub mod pool_file;
 pub mod smart;
 
 use std::collections::BTreeSet;
@@ -23,7 +24,13 @@ use crate::sys::paths::DISKS;
 /// ZFS needs 64 MiB, and a smaller disk than this holds no container.
 const SIZE_MIN: u64 = 256 << 20;
 
-/// A whole disk.
+/// Many disks report sectors of 512 bytes although theirs have 4 KiB, and `ashift` cannot be changed later. With
+/// `autoexpand`, a pool grows when it moves to a larger disk.
+const POOL_OPTIONS: [&str; 5] = ["create", "-o", "ashift=12", "-o", "autoexpand=on"];
+/// The types of `lsblk` for partitions and logical volumes.
+const PARTS: [&str; 2] = ["part", "lvm"];
+
+/// A whole disk, a partition or a logical volume.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct Disk {
     /// Its device, such as `/dev/sdb`.
@@ -38,7 +45,7 @@ pub struct Disk {
     pttype: Option<String>,
     mountpoint: Option<String>,
     #[serde(default)]
-    children: Vec<serde::de::IgnoredAny>,
+    children: Vec<Self>,
     /// Whether it begins with random bytes. VeraCrypt and plain dm-crypt write no signature.
     #[serde(skip)]
     pub is_random: bool,
@@ -57,15 +64,24 @@ impl Disk {
     /// Returns why no pool is created on this disk, as a predicate. `None`: it is empty.
     #[must_use]
     pub fn obstacle(&self) -> Option<String> {
+        // A partition has the table of its disk.
+        let has_table = self.pttype.is_some() && self.r#type != "part";
         Some(match (&self.mountpoint, &self.fstype) {
             (Some(_), _) => "is in use".to_owned(),
             (None, Some(kind)) => format!("contains {kind}"),
-            _ if self.pttype.is_some() || !self.children.is_empty() => "has partitions".to_owned(),
+            _ if has_table || !self.children.is_empty() => "has partitions".to_owned(),
             _ if self.is_random => "contains random or encrypted data".to_owned(),
             _ if self.ro => "is read-only".to_owned(),
             _ if self.size < SIZE_MIN => "is too small".to_owned(),
             _ => return None,
         })
+    }
+
+    /// Returns the partitions and logical volumes on it that appear to be empty.
+    fn empty_parts(&self) -> Vec<Self> {
+        let is_empty = |it: &&Self| PARTS.contains(&it.r#type.as_str()) && it.obstacle().is_none();
+        let own = self.children.iter().filter(is_empty).cloned();
+        own.chain(self.children.iter().flat_map(Self::empty_parts)).collect()
     }
 
     /// Returns a path that means this disk also after a reboot, if it has one.
@@ -104,12 +120,19 @@ impl EmptyDisks {
     }
 }
 
-/// Returns the disks, without those in memory and on ZFS volumes.
+/// Returns the disks, without those in memory and on ZFS volumes, and then their empty partitions and logical volumes.
 ///
 /// # Errors
 /// If `lsblk` is missing or fails.
 pub async fn list() -> io::Result<Vec<Disk>> {
-    Ok(probe(physical_disks().await?).await)
+    let mut all = physical_disks().await?;
+    for part in Vec::from_iter(all.iter().flat_map(Disk::empty_parts)) {
+        // A logical volume can be on several disks.
+        if !all.contains(&part) {
+            all.push(part);
+        }
+    }
+    Ok(probe(all).await)
 }
 
 async fn physical_disks() -> io::Result<Vec<Disk>> {
@@ -129,8 +152,9 @@ async fn physical_disks() -> io::Result<Vec<Disk>> {
 pub async fn find(path: &Path) -> io::Result<Disk> {
     let path = path.canonicalize()?;
     let found = probe(read(&[&path.to_string_lossy()]).await?).await.into_iter().next();
-    let found = found.filter(|disk| ["disk", "loop"].contains(&disk.r#type.as_str()));
-    found.ok_or_else(|| io::Error::other("it is not a whole disk"))
+    let found = found
+        .filter(|disk| [["disk", "loop"], PARTS].as_flattened().contains(&disk.r#type.as_str()));
+    found.ok_or_else(|| io::Error::other("it is not a disk, a partition or a logical volume"))
 }
 
 async fn read(paths: &[&str]) -> io::Result<Vec<Disk>> {
@@ -182,8 +206,7 @@ async fn lsblk<T: DeserializeOwned>(arguments: &[&str]) -> io::Result<Vec<T>> {
 pub async fn create_pool(pool: &str, group: Option<&str>, disks: &[Disk]) -> io::Result<()> {
     let paths: Vec<String> =
         disks.iter().map(|disk| disk.stable_path().to_string_lossy().into_owned()).collect();
-    // Many disks report sectors of 512 bytes although theirs have 4 KiB. The value cannot be changed later.
-    let mut words = vec!["create", "-o", "ashift=12", pool];
+    let mut words = [&POOL_OPTIONS[..], &[pool]].concat();
     words.extend(group);
     words.extend(paths.iter().map(String::as_str));
     output("zpool", &words).await.map(drop)
@@ -206,12 +229,37 @@ mod tests {
     }
 
     #[test]
+    fn empty_partitions_and_logical_volumes_are_found() {
+        let device = |path: &str,
+                      kind: &str,
+                      fstype: Option<&str>,
+                      children: &[serde_json::Value]| {
+            let pttype = (kind == "part").then_some("gpt");
+            json!({"path": path, "size": 1 << 30, "type": kind, "ro": false, "fstype": fstype, "pttype": pttype, "children": children})
+        };
+        let volumes = [device("root", "lvm", Some("ext4"), &[]), device("spare", "lvm", None, &[])];
+        let parts = [
+            device("a1", "part", Some("vfat"), &[]),
+            device("a2", "part", Some("LVM2_member"), &volumes),
+            device("a3", "part", None, &[]),
+            device("a4", "part", None, &[device("swap", "crypt", None, &[])]),
+        ];
+        let disk: Disk = serde_json::from_value(device("a", "disk", None, &parts)).unwrap();
+        let found = Vec::from_iter(disk.empty_parts().into_iter().map(|it| it.path));
+        assert_eq!(found, ["a3", "spare"].map(PathBuf::from));
+    }
+
+    #[test]
     fn only_a_disk_without_any_content_is_empty() {
         for (key, value, expected) in [
             ("model", json!("WDC WD40"), None),
             ("fstype", json!("crypto_LUKS"), Some("contains crypto_LUKS")),
             ("pttype", json!("gpt"), Some("has partitions")),
-            ("children", json!([{"path": "/dev/mapper/a"}]), Some("has partitions")),
+            (
+                "children",
+                json!([{"path": "/dev/mapper/a", "size": 1, "type": "crypt", "ro": false}]),
+                Some("has partitions"),
+            ),
             ("mountpoint", json!("[SWAP]"), Some("is in use")),
             ("ro", json!(true), Some("is read-only")),
             ("size", json!(4 << 20), Some("is too small")),

@@ -99,7 +99,8 @@ pub(crate) async fn invitation(api: Api, request: ApiRequest) -> ApiResult {
     Ok(api.read(|cluster| {
         let token = request.principal.invitation().and_then(|name| cluster.tokens.get(&name));
         let invited = token.and_then(|token| token.grant.node.as_ref());
-        let containers = cluster.members().any(|it| it.facts.runtimes.contains(&RuntimeKind::Lxc));
+        let isolates = |it: &RuntimeKind| matches!(it, RuntimeKind::Lxc | RuntimeKind::Jail);
+        let containers = cluster.members().any(|it| it.facts.runtimes.iter().any(isolates));
         let view = InvitationView {
             name: invited.and_then(|invited| invited.name.clone()),
             role: invited.map(|invited| invited.role).unwrap_or_default(),

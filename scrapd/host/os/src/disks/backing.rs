@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::run::output;
+use crate::sys::paths::POOL_FILES;
 
 /// The file systems, pools and block devices that hold some data.
 pub type Storage = BTreeSet<String>;
@@ -28,8 +29,12 @@ pub async fn of_pool(dataset: &str) -> Storage {
     let pool = dataset.split('/').next().unwrap_or(dataset);
     let mut storage = Storage::from([format!("pool {pool}")]);
     let status = output("zpool", &["status", "-P", pool]).await.unwrap_or_default();
-    for device in status.split_whitespace().filter(|word| word.starts_with("/dev/")) {
-        storage.extend(of_device(device).await);
+    for member in status.split_whitespace() {
+        if member.starts_with("/dev/") {
+            storage.extend(of_device(member).await);
+        } else if member.starts_with(POOL_FILES) {
+            storage.extend(Box::pin(of_path(member)).await);
+        }
     }
     storage
 }

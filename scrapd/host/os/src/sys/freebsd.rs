@@ -16,6 +16,8 @@ pub mod paths {
     pub const CONFIG: &str = "/usr/local/etc/scrap/scrapd.toml";
     /// The `data_dir` of a new configuration.
     pub const DATA_DIR: &str = "/var/db/scrap";
+    /// The files that contain ZFS pools.
+    pub const POOL_FILES: &str = "/var/db/scrap-pools";
     /// The `run_dir` of a new configuration.
     pub const RUN_DIR: &str = "/var/run/scrap";
     /// The settings for fencing.

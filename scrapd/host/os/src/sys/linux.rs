@@ -15,6 +15,8 @@ pub mod paths {
     pub const CONFIG: &str = "/etc/scrap/scrapd.toml";
     /// The `data_dir` of a new configuration.
     pub const DATA_DIR: &str = "/var/lib/scrap";
+    /// The files that contain ZFS pools.
+    pub const POOL_FILES: &str = "/var/lib/scrap-pools";
     /// The `run_dir` of a new configuration.
     pub const RUN_DIR: &str = "/run/scrap";
     /// The settings for fencing.

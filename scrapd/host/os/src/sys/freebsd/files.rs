@@ -19,6 +19,9 @@ pub const IS_SOCKET: Errno = Errno::OPNOTSUPP;
 /// The value of the ZFS property `acltype` that enables the ACLs of this system.
 pub const ZFS_ACL_TYPE: &str = "nfsv4";
 
+/// Does nothing, because UFS overwrites the blocks of a file in place.
+pub fn disable_copy_on_write(_file: impl AsFd) {}
+
 /// Opens a path with the folder `root` as the root, so that neither `..` nor a symbolic link leads out of it.
 /// `O_RESOLVE_BENEATH` cannot do this, because it rejects absolute links.
 ///

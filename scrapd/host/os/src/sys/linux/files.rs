@@ -26,6 +26,13 @@ fn mount_flags(mounts: Mounts) -> ResolveFlags {
     }
 }
 
+/// Lets the file system overwrite the blocks of an empty file in place. Btrfs would otherwise need free space for each
+/// write. The other file systems reject the flag.
+pub fn disable_copy_on_write(file: impl AsFd) {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+    let _ = ioctl_getflags(&file).and_then(|flags| ioctl_setflags(&file, flags | IFlags::NOCOW));
+}
+
 /// Opens a path with the folder `root` as the root, so that neither `..` nor a symbolic link leads out of it.
 ///
 /// # Errors

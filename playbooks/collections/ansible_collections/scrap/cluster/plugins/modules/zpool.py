@@ -122,7 +122,8 @@ def plan(module: AnsibleModule, zpool: str | None) -> list[str] | None:
         if name in re.findall(r"^\s*pool: (.*)$", offered, re.MULTILINE):
             return ["import", *search, name]
     if not disks:
-        module.fail_json(msg=f"there is no pool {name}. hint: name its disks in zpool_disks")
+        hint = "name its disks, or a free partition or logical volume, in zpool_disks"
+        module.fail_json(msg=f"there is no pool {name}. hint: {hint}")
     if objections := [text for text in map(objection, disks) if text]:
         message = f"cannot create the pool {name}: {'. '.join(objections)}"
         if zpool:

@@ -6,7 +6,7 @@ scrapd_name: "{{ scrap_name | default(inventory_hostname_short) }}"
 scrapd_role: "{{ scrap_role | default('data') }}"
 scrapd_datasets: "{{ scrap_datasets | default('zfs') }}"
 scrapd_dataset: "{{ scrap_pool | default('tank') }}/scrap"
-scrapd_runtime: "{{ 'lxc' if ansible_facts.system | default('') == 'Linux' else 'process' }}"
+scrapd_runtime: "{{ 'jail' if ansible_facts.system | default('') == 'FreeBSD' else 'lxc' }}"
 scrapd_format: auto
 scrapd_address: "{{ ansible_facts.default_ipv4.address | default('') }}"
 scrapd_uplink: "{{ ansible_facts.default_ipv4.interface | default('') }}"

@@ -31,7 +31,7 @@ argument_specs:
         description: The parent of all ZFS datasets of the node. By default `scrap` in the pool `scrap_pool`, or `tank`.
         type: str
       scrapd_runtime:
-        description: How the node runs grains. By default `lxc` on Linux.
+        description: How the node runs grains. By default `lxc`, or `jail` on FreeBSD.
         type: str
         choices: [lxc, jail, process]
       scrapd_address:
