@@ -64,7 +64,7 @@ code_list! {
             AwaitingReports: "A new leader lacks the reports of nodes.",
             NodeDown: "A node without running grains is not online." => "scrapctl node info {}",
             NodeLocked: "An encrypted node cannot get its disk key." => "start its Tang server, or run `scrapd unlock` on node {}",
-            KeySourceFailing: "An encrypted node would stay locked after a reboot." => "start its Tang server. If the server or the TPM has new keys, run `scrapd encrypt SOURCE` on node {}",
+            KeySourceFailing: "An encrypted node may stay locked after a reboot." => "start its Tang server. If the server or the TPM has new keys, run `scrapd encrypt SOURCE` on node {}",
             NodeFlapping: "A node is drained because it kept losing its lease." => "check its cable, its Wi-Fi and its load: scrapctl node info {}",
             NodeOnBattery: "A node runs on its battery." => "restore mains power",
             StorageFault: "The storage of a node is not healthy." => "scrapctl node info {}",

@@ -12,7 +12,7 @@ use scrap_decide::state::rules::{is_trial, series_id};
 use scrap_host::backup::{Label, Source, Subject, base_key};
 use scrap_host::os::clock;
 use scrap_host::runtime::{Exec, Runtime as _};
-use scrap_host::storage::datasets::{DatasetId, Datasets as _};
+use scrap_host::storage::datasets::DatasetId;
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::JobResult;
 use scrap_schema::id::{GrainId, Name};

@@ -35,8 +35,8 @@ pub enum DaemonCommand {
     /// Create a new cluster with this machine as its first node
     ///
     /// Creates the configuration file if it does not exist. If you type it in a terminal without an option for the
-    /// storage, it asks for the storage, the encryption and the addresses of grains, and starts the node. Scripts get no
-    /// question: grains run as containers in the ZFS pool of the machine, or in a new pool in a file if it has none.
+    /// storage, it asks for the storage, the encryption and the addresses of grains, and starts the node. Scripts get
+    /// no question: grains run as containers in the ZFS pool of the machine, or in a new pool in a file if it has none.
     #[command(
         after_help = "Examples:\n  scrapd init\n  scrapd init --erase /dev/sdb --addresses auto --start"
     )]
@@ -109,15 +109,15 @@ pub struct MachineOptions {
     /// Store grains below this ZFS dataset, such as tank/scrap [default: `scrap` in the only pool]
     #[arg(long, value_name = "DATASET")]
     pub dataset: Option<String>,
-    /// Create a ZFS pool on this empty disk, partition or logical volume, such as /dev/sdb; repeat it for several disks.
-    /// The pool is that of --dataset, or `tank`
+    /// Create a ZFS pool on this empty disk, partition or logical volume, such as /dev/sdb; repeat it for several
+    /// disks. The pool is that of --dataset, or `tank`
     #[arg(long, value_name = "DISK")]
     pub erase: Vec<PathBuf>,
     /// Redundancy of a pool on several disks [default: mirror]
     #[arg(long, value_name = "LAYOUT", requires = "erase")]
     pub layout: Option<super::layout::Layout>,
-    /// Create the ZFS pool in a file of this size, such as 200GiB [default on a machine without a pool: half of the free
-    /// space]
+    /// Create the ZFS pool in a file of this size, such as 200GiB [default on a machine without a pool: half of the
+    /// free space]
     #[arg(long, value_name = "SIZE", conflicts_with = "erase")]
     pub pool_file: Option<Bytes>,
     /// Store grains in ordinary directories instead of ZFS. Their snapshots are slow and not always atomic, so this is

@@ -70,14 +70,14 @@ fn allocate(file: &File, size: Bytes) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Imports a pool from its file, without mounting it. The services of ZFS do this only if the file is on the root file
-/// system, because they run before the others are mounted.
+/// Imports a pool from its file. The services of ZFS do this only if the file is on the root file system, because they
+/// run before the others are mounted.
 ///
 /// # Errors
 /// If ZFS does not find the pool in the file, or fails.
 pub async fn import(pool: &str) -> io::Result<()> {
     // No other machine can use this file. Without `-f`, a changed host id would prevent the import.
-    output("zpool", &["import", "-f", "-N", "-d", POOL_FILES, pool]).await.map(drop)
+    output("zpool", &["import", "-f", "-d", POOL_FILES, pool]).await.map(drop)
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ const NVME_RELIABILITY: u64 = 1 << 2;
 /// The attributes of ATA disks whose normalised value is the remaining endurance in percent.
 const REMAINING_LIFE: [&str; 2] = ["SSD_Life_Left", "Wear_Leveling"];
 
-/// Queries a disk, unless it `rotates` and is in standby. Call it only for a disk that has just been in use. Has no time
-/// limit, because a process that waits for a disk cannot be killed.
+/// Queries a disk, unless it `rotates` and is in standby. Call it only for a disk that has just been in use. Has no
+/// time limit, because a process that waits for a disk cannot be killed.
 ///
 /// # Errors
 /// Returns why there is no result.

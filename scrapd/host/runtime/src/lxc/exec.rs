@@ -40,8 +40,8 @@ impl Containers {
         }
     }
 
-    /// Does the same, but fails if the grain stays frozen for longer than a snapshot takes. No program starts in it then,
-    /// so the caller would wait until it is thawed.
+    /// Does the same, but fails if the grain stays frozen for longer than a snapshot takes. No program starts in it
+    /// then, so the caller would wait until it is thawed.
     pub(super) async fn unfrozen_init(
         &self,
         grain: GrainId,

@@ -148,7 +148,7 @@ pub(super) struct Folder {
 }
 
 impl Folder {
-    /// Lets only the user of the daemon enter a volume. Grains can create setuid programs of any user of the node in it.
+    /// Lets only the user of the daemon enter a volume. Grains can leave setuid programs of any user of the node.
     pub(super) fn restrict(&self, options: DatasetOptions) -> Result<()> {
         if options.is_shared {
             let private = fs::Permissions::from_mode(0o700);
