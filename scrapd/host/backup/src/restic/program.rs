@@ -19,7 +19,7 @@ use crate::error::{Result, TargetError, TargetErrorKind};
 use crate::{BackupDirs, Progress};
 
 const NAME: &str = "restic";
-/// Exit status of a backup that lacks some files.
+/// Exit status of a backup that lacks some files. From restic 0.19, also of a `forget` that has left snapshots.
 const INCOMPLETE: i32 = 3;
 /// restic has stalled if it reads and writes less than this many bytes in this time. It renews its lock meanwhile.
 const STALLED: (u64, Duration) = (256 << 10, Duration::from_secs(20 * 60));
@@ -32,6 +32,7 @@ const BACKGROUND: [&str; 3] = ["backup", "prune", "check"];
 
 /// The options and the environment of all commands for one repository.
 pub(super) struct Program {
+    name: &'static str,
     pub(super) options: Vec<String>,
     pub(super) env: Vec<(&'static str, String)>,
     /// A secret that must not appear in errors.
@@ -68,14 +69,21 @@ impl Program {
             // One line of progress per minute.
             ("RESTIC_PROGRESS_FPS", "0.016".to_owned()),
         ];
-        Ok(Self { options: Vec::new(), env, hidden: None, has_containers: *has_containers })
+        Ok(Self {
+            name: NAME,
+            options: Vec::new(),
+            env,
+            hidden: None,
+            has_containers: *has_containers,
+        })
     }
 
     /// Runs a command, and returns its output.
     pub(super) async fn output(&self, arguments: &[&str]) -> Result<String> {
         let mut output = String::new();
         match self.run(Call::of(arguments), |line| output.extend([line, "\n"])).await? {
-            Some(incomplete) => Err(TargetErrorKind::Other.error(incomplete)),
+            // For example, the server has refused to delete a snapshot.
+            Some(incomplete) => Err(TargetErrorKind::of(&incomplete).error(incomplete)),
             None => Ok(output),
         }
     }
@@ -118,7 +126,7 @@ impl Program {
     fn start(&self, call: Call<'_>) -> Result<Running> {
         let arguments = call.arguments.iter().map(|argument| (*argument).to_owned());
         let arguments: Vec<String> = self.options.iter().cloned().chain(arguments).collect();
-        let mut command = run::command(OsStr::new(NAME), &arguments);
+        let mut command = run::command(OsStr::new(self.name), &arguments);
         command.envs(self.env.iter().cloned()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command.current_dir(call.folder.unwrap_or(Path::new("/"))).process_group(0);
         command.envs(call.features.map(|features| ("RESTIC_FEATURES", features)));
@@ -224,4 +232,18 @@ pub fn is_lock_owner_gone(lock: &RepositoryLock) -> Option<bool> {
     let program = sys::process::status(lock.pid.unsigned_abs());
     let is_other_program = program.is_ok_and(|program| !program.name.starts_with(NAME));
     Some(has_ended || is_other_program && lock.time < scrap_host_os::clock::wall() - uptime)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn forget_that_the_server_refuses_is_recognized_at_exit_status_3() {
+        let (options, env) = Default::default();
+        let program = Program { name: "sh", options, env, hidden: None, has_containers: false };
+        let script = "echo 'Remove(<snapshot/4f2a>) failed: 403 Forbidden' >&2; exit 3";
+        let error = program.output(&["-c", script]).await.unwrap_err();
+        assert_eq!(error.kind, TargetErrorKind::ReadOnly, "{}", error.what);
+    }
 }
