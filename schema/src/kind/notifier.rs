@@ -41,6 +41,7 @@ pub struct NotifierSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
     /// For `webhook`: the JSON body. In its strings, `{title}`, `{text}`, `{severity}`, `{url}` and `{id}` are replaced.
+    /// Only admins can read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
     /// The least severity of the problems and events that it reports. It also reports the end of these problems.

@@ -17,6 +17,7 @@ mod lab;
 mod maintenance;
 mod metrics;
 mod names;
+mod notifiers;
 mod pacing;
 mod passkeys;
 mod probes;

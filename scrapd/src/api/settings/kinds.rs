@@ -2,6 +2,7 @@
 
 use axum::routing;
 use scrap_decide::state::cluster::Cluster;
+use scrap_schema::access::Role;
 use scrap_schema::command::Command;
 use scrap_schema::id::Name;
 use scrap_schema::kind::Kind;
@@ -16,6 +17,7 @@ use utoipa::openapi::{
 use utoipa::{PartialSchema, ToSchema};
 use utoipa_axum::router::UtoipaMethodRouter;
 
+use crate::api::access::principal::Principal;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::{ApiRequest, Head, Named};
 use crate::api::request::state::Api;
@@ -33,6 +35,9 @@ pub(crate) trait Resource: Kind {
 
     /// Returns the view of an object, with the log index of its last change.
     fn view(input: &ViewInput<'_>, name: &Name) -> Option<(u64, Self::View)>;
+
+    /// Removes from a view what only admins may read.
+    fn redact(_view: &mut Self::View) {}
 
     /// Returns the names of all objects, in order.
     fn names(cluster: &Cluster) -> Vec<&Name> {
@@ -52,20 +57,42 @@ pub(crate) trait Resource: Kind {
     }
 }
 
-async fn list<K: Resource>(api: Api, head: Head) -> ApiResult {
+fn view_for<K: Resource>(
+    client: &Principal,
+    input: &ViewInput<'_>,
+    name: &Name,
+) -> Option<(u64, K::View)> {
+    let (index, mut view) = K::view(input, name)?;
+    if client.role != Some(Role::Admin) {
+        K::redact(&mut view);
+    }
+    Some((index, view))
+}
+
+async fn list<K: Resource>(api: Api, client: Principal, head: Head) -> ApiResult {
     head.query(&["stale"])?;
     api.respond(|input| {
         let names = K::names(input.cluster).into_iter();
-        Ok(names.filter_map(|name| Some(K::view(input, name)?.1)).collect::<Vec<_>>())
+        Ok(names
+            .filter_map(|name| Some(view_for::<K>(&client, input, name)?.1))
+            .collect::<Vec<_>>())
     })
 }
 
-async fn get<K: Resource>(api: Api, Named(name): Named, head: Head) -> ApiResult {
+async fn get<K: Resource>(
+    api: Api,
+    Named(name): Named,
+    client: Principal,
+    head: Head,
+) -> ApiResult {
     head.query(&["stale"])?;
-    show::<K>(&api, &name.parse()?)
+    let name: Name = name.parse()?;
+    api.respond_with_etag(|input| {
+        view_for::<K>(&client, input, &name).ok_or_else(|| ApiError::not_found(K::NOUN.word, &name))
+    })
 }
 
-/// Returns the response with an object.
+/// Returns the response with an object, for a client that may change it.
 pub(crate) fn show<K: Resource>(api: &Api, name: &Name) -> ApiResult {
     api.respond_with_etag(|input| {
         K::view(input, name).ok_or_else(|| ApiError::not_found(K::NOUN.word, name))

@@ -31,6 +31,11 @@ impl Resource for Notifiers {
         let metadata = MetadataView::plain(name, modified);
         Some((modified, NotifierView { api_version, kind, metadata, spec, status: record.status }))
     }
+
+    /// Some services expect their token in the body. The replacement is not JSON, so it cannot be applied by mistake.
+    fn redact(view: &mut NotifierView) {
+        view.spec.body = view.spec.body.as_ref().map(|_| "(hidden)".to_owned());
+    }
 }
 
 /// Sends a test message from one node. Every voter can have to send messages.
