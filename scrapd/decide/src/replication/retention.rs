@@ -12,15 +12,15 @@ use crate::mutant::{self, Mutant};
 use crate::state::cluster::{Cluster, Grain, Stage, Task};
 use crate::state::rules::{policy_for, series_id, sync_copy_after_stop};
 
-/// The snapshots of a grain may use this many times its disk limit.
+/// The snapshots of a grain may use this many times its disk limit, or the unused part of an automatic limit.
 const HISTORY_MAX: u64 = 4;
 
 /// Returns the snapshots that may be pruned. These never include the newest snapshot, held snapshots, snapshots from
 /// which an epoch started, snapshots of users that no user has removed, and those that the policy keeps. Hours and days
 /// are counted from 1970.
 ///
-/// If there are none, but all snapshots together use more than `HISTORY_MAX` times the disk limit of the grain, the
-/// oldest one that only the policy keeps is returned. A grain that rewrites its files must not fill the pool.
+/// If there are none, but all snapshots together use more than `HISTORY_MAX` permits, the oldest one that only the
+/// policy keeps is returned. A grain that rewrites its files must not fill the pool.
 #[must_use]
 pub fn prunable(
     cluster: &Cluster,
@@ -132,7 +132,12 @@ fn ends_of_other_copies<'a>(
 fn takes_too_much(grain: &Grain, data: &DataFacts) -> bool {
     let limit = grain.disk_limit().0;
     let history = data.used.0.saturating_sub(data.live.0);
-    limit > 0 && history > limit.saturating_mul(HISTORY_MAX)
+    let allowed = match grain.spec.has_auto_disk() {
+        // This limit is most of the pool, and falls as the snapshots grow.
+        true => limit.saturating_sub(data.live.0).saturating_mul(HISTORY_MAX).max(limit / 10),
+        false => limit.saturating_mul(HISTORY_MAX),
+    };
+    limit > 0 && history > allowed
 }
 
 /// Returns the epoch and the number of the newest snapshot that an offline copy may still have in common with this

@@ -340,6 +340,22 @@ fn retain_drops_history_when_it_takes_too_much() {
 }
 
 #[test]
+fn snapshots_of_a_grain_with_an_automatic_disk_do_not_fill_the_pool() {
+    let mut grain = TestCluster::web(&[2]).grain_state(WEB).clone();
+    crate::fixture::set_workload(&mut grain.spec, crate::fixture::application(Default::default()));
+    (grain.spec.resources.disk, grain.size.disk_limit) = (Bytes(0), Bytes(80 << 30));
+    for (live, history, prunes) in
+        [(10, 60, false), (75, 19, false), (75, 21, true), (80, 7, false), (80, 9, true)]
+    {
+        let (used, live) = (Bytes((live + history) << 30), Bytes(live << 30));
+        let data = DataFacts { used, live, ..facts(DatasetRole::Owner, "1.1 1.2 1.3") };
+        let pruned =
+            prunable(&TestCluster::web(&[2]).cluster, &grain, &data, &SnapshotRetention::default());
+        assert_eq!(!pruned.is_empty(), prunes, "{live} and {history} GiB");
+    }
+}
+
+#[test]
 fn bases_and_snapshots_of_operations_are_kept() {
     let mut world = TestCluster::web(&[2]);
     let data = facts(DatasetRole::Owner, "1.1 1.2# 1.3 1.4");

@@ -155,11 +155,13 @@ impl Observed {
     }
 
     /// Returns for each node that stores a grain how large its files can become there, if that is known. The grain's
-    /// own writes do not change this size.
+    /// own writes do not change this size. A tenth of the room is left for its snapshots and for the other grains,
+    /// whose copies would stop if it was used up.
     fn rooms(&self, grain: &Grain, spares: &Spares) -> impl Iterator<Item = Option<(u64, NodeId)>> {
         storing_nodes(grain).map(move |node| {
             let own = self.files(node, grain).max(grain.reserved().disk.0);
-            Some((not_negative(spares.get(&node)?.disk? + i128::from(own)), node))
+            let room = not_negative(spares.get(&node)?.disk? + i128::from(own));
+            Some((room - room / 10, node))
         })
     }
 

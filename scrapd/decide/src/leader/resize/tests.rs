@@ -183,16 +183,16 @@ fn fixed_keys_keep_their_values() {
 }
 
 #[test]
-fn disk_limit_is_the_room_in_the_fullest_pool() {
+fn disk_limit_is_nine_tenths_of_the_room_in_the_fullest_pool() {
     let mut world = world();
     for (what, pools, files, seconds, expected) in [
-        ("the other grain has reserved 1 GiB", [0, 0], 0, 10, 89),
-        ("its own files take no room from it", [40, 40], 40, 600, 89),
-        ("a small change does not count", [40, 45], 40, 600, 89),
-        ("a short one does not either", [40, 70], 40, 50, 89),
-        ("the pool of the copy fills", [40, 70], 40, 60, 60),
+        ("the other grain has reserved 1 GiB", [0, 0], 0, 10, 80),
+        ("its own files take no room from it", [40, 40], 40, 600, 80),
+        ("a small change does not count", [40, 45], 40, 600, 80),
+        ("a short one does not either", [40, 70], 40, 50, 80),
+        ("the pool of the copy fills", [40, 70], 40, 60, 54),
         ("its reservation stays", [40, 95], 40, 100, 50),
-        ("there is room again", [40, 40], 40, 10, 89),
+        ("there is room again", [40, 40], 40, 10, 80),
     ] {
         set_pool(&mut world, 1, pools[0]);
         set_pool(&mut world, 2, pools[1]);
@@ -209,5 +209,5 @@ fn disk_limit_does_not_rise_while_the_pool_of_a_copy_is_unknown() {
     world.pools.remove(&2);
     world.observed.nodes.remove(&NodeId(2));
     assert_eq!(run(&mut world, 600, &using(10, 50, 0)), 0);
-    assert_eq!(world.grain_state(WEB).disk_limit().0, 10 * GIB);
+    assert_eq!(world.grain_state(WEB).disk_limit().0, 9 * GIB);
 }
