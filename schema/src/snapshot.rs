@@ -32,7 +32,7 @@ pub enum Purpose {
     /// The last state of a stopped grain before a change of owner or a restore, or the source of a clone. Names the
     /// operation.
     Final(OperationId),
-    /// Requested by an operator under this name. Never pruned automatically.
+    /// Requested by an operator under this name. The replication loop never prunes it.
     User(Name),
     /// The last state of an orphan.
     Orphan,

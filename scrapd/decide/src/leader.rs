@@ -23,6 +23,7 @@ pub mod pace;
 pub(crate) mod plan;
 pub mod power_fencing;
 mod resize;
+mod snapshots;
 mod update_progress;
 pub mod voters;
 
@@ -136,6 +137,7 @@ fn plan_stable_grain(
     copies::choose_standbys(view, grain, loads, plan);
     copies::keep_sync_copy(grain, plan);
     copies::report_stalled_copies(view, grain, plan);
+    snapshots::expire(view, grain, plan);
 }
 
 /// Returns whether a grain that has answered does not run now, and its owner cannot start it again.

@@ -31,21 +31,7 @@ function pathOf({ folder, file }: EntryProps): string {
   return `${folder.replace(/\/$/, '')}/${file.name}`;
 }
 
-const SNAPSHOT_NAME = /^before-put-back-\d{8}-\d{6}-\d{3}$/;
-const SNAPSHOT_KEPT_MS = 7 * 24 * 3600 * 1000;
-
-/** Removes the snapshots of earlier restores that are older than a week. */
-async function removeOldSnapshots(grain: string): Promise<void> {
-  const { snapshots } = await body(api.GET('/v1/grains/{name}/snapshots', named(grain)));
-  const own = snapshots.filter((it) => SNAPSHOT_NAME.test(it.name ?? ''));
-  // The clock of the browser can be wrong.
-  const newest = Math.max(...own.map((it) => Date.parse(it.created)));
-  for (const { guid } of own.filter((it) => Date.parse(it.created) < newest - SNAPSHOT_KEPT_MS)) {
-    await api.DELETE('/v1/grains/{name}/snapshots/{id}', { params: { path: { name: grain, id: guid } } });
-  }
-}
-
-/** Takes a snapshot of the current state, and returns its name. */
+/** Takes a snapshot of the current state, and returns its name. The leader removes it after a week. */
 async function keepSnapshot(grain: string): Promise<string> {
   const name = `before-put-back-${new Date().toISOString().replace(/[-:Z]/g, '').replace(/[T.]/g, '-')}`;
   let operation = await body(api.POST('/v1/grains/{name}/snapshots', { ...named(grain), body: { name } }));
@@ -84,8 +70,6 @@ function PutBack(entry: EntryProps) {
     await send(new Request(withQuery(`/v1/grains/${source.grain}/upload`, query), {
       method: 'POST', body: content, headers: { 'content-type': 'application/octet-stream' },
     }));
-    // Ignored: the file is restored, and the next restore removes them.
-    if (may('removeSnapshot')) await removeOldSnapshots(source.grain).catch(() => undefined);
     const path = <bdi>{visible(pathOf(entry))}</bdi>;
     return done(<>{path} is restored. The snapshot {snapshot} has the previous state.</>);
   };
@@ -95,7 +79,7 @@ function PutBack(entry: EntryProps) {
       command={putBackCommand(entry)} run={run}
       effects={{
         downtime: ['None', `${source.grain} is not stopped`],
-        loss: ['Files of the same name', 'They are replaced, and kept in a snapshot for at least a week'],
+        loss: ['Files of the same name', 'They are replaced, and kept in a snapshot for a week'],
       }}>
       <p><code><bdi>{visible(pathOf(entry))}</bdi></code></p>
       <p class="dim">The data passes through this browser, which is slow for large directories.</p>
