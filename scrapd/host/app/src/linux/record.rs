@@ -17,7 +17,7 @@ pub(super) type Records = BTreeMap<String, Record>;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Record {
-    /// The hash of the definition with which a user has stopped the service.
+    /// Set while a user has stopped the service, also after an update. Contains the hash of its definition.
     pub(super) stopped: Option<String>,
     /// `None` until the service was up.
     pub(super) ports: Option<SeenPorts>,

@@ -116,7 +116,7 @@ impl Unit {
             output: Output::new(Some(name)).cannot("create a pipe")?,
             check_output: Output::new(None).cannot("create a pipe")?,
             must_restart: false,
-            is_stopped: record.stopped.as_ref() == Some(&definition),
+            is_stopped: record.stopped.is_some(),
             is_replaced: false,
             start_error: None,
             definition,
