@@ -92,6 +92,9 @@ features! {
     }
     V0_1_8 {
         UmaskAndIpv6: "`umask` and `enable_ipv6` in compose files",
+        DefaultBackups: "backups of grains whose policy names no target, and `optIn` of targets",
+        NarrowRestores: "restores that keep removed ports, secrets and volumes removed",
+        UpdateErrors: "the notice about nightly updates that fail",
     }
 }
 

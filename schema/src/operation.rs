@@ -73,6 +73,10 @@ pub enum Work {
         grain: GrainId,
         /// The snapshot.
         snapshot: Guid,
+        /// Whether an operator undoes the last change of an application's version. This also returns the access that
+        /// the change has removed.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_undo: bool,
     },
     /// Creates a new grain from the data of another one.
     Clone {

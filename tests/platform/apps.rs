@@ -110,7 +110,7 @@ async fn use_services(lab: &Lab) -> anyhow::Result<()> {
 async fn restore_data(lab: &Lab) -> anyhow::Result<()> {
     let repository = lab.dir.join("repository").display().to_string();
     let target = format!(
-        "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: box}}\nspec: {{node: {}, restic: {{repository: {repository}}}}}",
+        "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: box}}\nspec: {{node: {}, optIn: true, restic: {{repository: {repository}}}}}",
         lab.owner("notes").await?
     );
     lab.apply(&format!("{target}\n---\n{}  backup: {{targets: [box], every: 365d}}\n", policy(2)))

@@ -113,7 +113,10 @@ async fn volume_larger_than_the_main_pool_is_adopted_restored_and_released() -> 
     let lab = start_lab().await?;
     let saved = policy(1).replace("name: test", "name: saved")
         + "  backup: {targets: [box], every: 365d, testEvery: 0s}\n";
-    let restic = format!("{{node: ada, restic: {{repository: {}/repository}}}}", lab.dir.display());
+    let restic = format!(
+        "{{node: ada, optIn: true, restic: {{repository: {}/repository}}}}",
+        lab.dir.display()
+    );
     let target = "apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {name: box}";
     lab.apply(&format!("{target}\nspec: {restic}\n---\n{saved}")).await?;
     let adopt = "zfs create -o mountpoint=$DIR/films $HDD/films; echo one >$DIR/films/film

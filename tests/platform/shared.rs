@@ -158,8 +158,10 @@ async fn rows_have_their_files_after_a_restore_and_a_power_cut() -> anyhow::Resu
 
 /// Returns the manifest of the backup target `box`.
 fn target(lab: &Lab, node: &str) -> String {
-    let restic =
-        format!("{{node: {node}, restic: {{repository: {}/repository}}}}", lab.dir.display());
+    let restic = format!(
+        "{{node: {node}, optIn: true, restic: {{repository: {}/repository}}}}",
+        lab.dir.display()
+    );
     format!("apiVersion: scrap/v1\nkind: BackupTarget\nmetadata: {{name: box}}\nspec: {restic}")
 }
 

@@ -72,7 +72,7 @@ pub struct BackupStatus {
     /// Time of the last backup without a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_good: Option<Timestamp>,
-    /// When the next backup is due. Absent if the policy of the grain does not name the target.
+    /// When the next backup is due. Absent if the policy of the grain does not use the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Timestamp>,
     /// Whether a backup or a restore test is requested and has not ended.
@@ -103,6 +103,12 @@ pub struct BackupStatus {
     /// The node whose own disk contains the target. These backups would be lost with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_disk_of: Option<Name>,
+    /// The grain's data that has no current backup, such as `volume photos` or `directory films`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
+    /// The grain's volumes that have not passed a restore test.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untested: Vec<Name>,
 }
 
 /// An element of `GET /v1/backups`.

@@ -64,8 +64,8 @@ mod tests {
         };
         assert_eq!(
             missing(["0.1.0", "0.1.3", "0.1.6"]),
-            ["cy", "cy", "cy", "ben", "cy", "ada", "ben", "cy"]
+            ["cy", "cy", "cy", "ben", "cy", "ada", "ben", "cy", "ada", "ben", "cy"]
         );
-        assert!(missing(["0.1.7", "0.1.8", "1.0.0"]).is_empty());
+        assert!(missing(["0.1.8", "0.1.9", "1.0.0"]).is_empty());
     }
 }

@@ -39,6 +39,9 @@ impl Needs for Command {
             Self::PutObject { name, if_index, object } => object.needs(),
             Self::DeleteObject { kind, name, if_index } => Some(Feature::Objects),
             Self::SetObjectStatus { kind, name, after, status } => Some(Feature::Notifiers),
+            Self::AdvanceUpdate { step: super::UpdateStep::Checked { .. }, .. } => {
+                Some(Feature::UpdateErrors)
+            }
             Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
             Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
             Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
@@ -185,7 +188,9 @@ impl Needs for Work {
             Self::Failover { grain, to, accept_loss, owner_is_off } => None,
             Self::Drain { node } => None,
             Self::Snapshot { grain, name } => None,
-            Self::Restore { grain, snapshot } => None,
+            Self::Restore { grain, snapshot, is_undo } => {
+                is_undo.then_some(Feature::NarrowRestores)
+            }
             Self::Clone { from, snapshot, grain, is_test } => is_test.then_some(Feature::Apps),
             Self::Update { grain } => Some(Feature::Apps),
             Self::Fork { grain, of, epoch, node } => None,

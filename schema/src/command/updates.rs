@@ -1,5 +1,7 @@
 //! The steps of an update of an application.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, OperationId};
@@ -26,6 +28,9 @@ pub enum UpdateStep {
         /// As in `GrainLeaseEnabled`.
         seen: Option<u64>,
     },
+    /// The leader has checked the registries for a nightly update. `errors` has the services that it cannot update,
+    /// with the reasons.
+    Checked { errors: BTreeMap<String, String> },
 }
 
 impl UpdateStep {
@@ -39,6 +44,7 @@ impl UpdateStep {
             Self::Stopped { .. } => "stopped",
             Self::Try { .. } => "try",
             Self::Undo { .. } => "undo",
+            Self::Checked { .. } => "checked",
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::id::Name;
 use crate::time::Timestamp;
 use crate::unit::{Bytes, MilliCpu, Span};
 
+mod access;
 mod check;
 mod digests;
 mod layers;
@@ -17,6 +18,7 @@ mod mounts;
 mod private;
 mod version;
 
+pub use access::Withheld;
 pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
 pub use layers::{IMPORTED_LAYERS, LAYERS, TEMPORARY_DIRECTORIES};
 pub use mounts::{HASHED_COPIES, image_volume, is_hashed_copy};

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use serde::{Deserialize, Serialize};
 
+use super::TargetSpec;
 use crate::id::{InvalidId, Name};
 use crate::text::{as_text, display_as_serialized};
 use crate::time::Timestamp;
@@ -17,8 +18,11 @@ pub(super) const DAY: Span = Span::from_secs(24 * 3600);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct BackupPolicy {
-    /// Names of the backup targets. Each of them gets every backup.
-    pub targets: Vec<Name>,
+    /// Names of the backup targets. Each of them gets every backup. An empty list disables backups.
+    /// The default is all targets without `readOnly` or `optIn`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub targets: Option<Vec<Name>>,
     /// Interval of the backups, at least 1m. The default is 1d.
     #[serde(default = "default_every")]
     pub every: Span,
@@ -59,30 +63,46 @@ pub struct BackupPolicy {
 }
 
 fn default_every() -> Span {
-    DAY
+    BackupPolicy::DEFAULT.every
 }
 
 fn default_test_every() -> Span {
-    Span::from_ms(30 * DAY.ms())
+    BackupPolicy::DEFAULT.test_every
 }
 
 impl BackupPolicy {
-    /// Returns the default settings for these targets.
+    /// The default settings.
+    pub const DEFAULT: Self = Self {
+        targets: None,
+        every: DAY,
+        at: TimeOfDay { minutes: 3 * 60, offset: 0 },
+        time_zone: None,
+        keep_last: None,
+        keep_hourly: None,
+        keep_daily: None,
+        keep_weekly: None,
+        keep_monthly: None,
+        keep_yearly: None,
+        test_every: Span::from_secs(30 * 24 * 3600),
+        alert_after: None,
+    };
+
+    /// Returns whether a user has disabled the backups.
     #[must_use]
-    pub fn to(targets: Vec<Name>) -> Self {
-        Self {
-            targets,
-            every: default_every(),
-            at: TimeOfDay::default(),
-            time_zone: None,
-            keep_last: None,
-            keep_hourly: None,
-            keep_daily: None,
-            keep_weekly: None,
-            keep_monthly: None,
-            keep_yearly: None,
-            test_every: default_test_every(),
-            alert_after: None,
+    pub fn is_disabled(&self) -> bool {
+        self.targets.as_ref().is_some_and(Vec::is_empty)
+    }
+
+    /// Returns the targets that get the backups, in a cluster with the targets `all`.
+    pub fn targets_among<'a>(
+        &'a self,
+        all: impl Iterator<Item = (&'a Name, &'a TargetSpec)>,
+    ) -> Vec<&'a Name> {
+        match &self.targets {
+            Some(named) => named.iter().collect(),
+            None => {
+                all.filter(|(_, it)| !it.read_only && !it.opt_in).map(|(name, _)| name).collect()
+            }
         }
     }
 
@@ -181,7 +201,7 @@ impl TimeOfDay {
 
 impl Default for TimeOfDay {
     fn default() -> Self {
-        Self { minutes: 3 * 60, offset: 0 }
+        BackupPolicy::DEFAULT.at
     }
 }
 

@@ -138,15 +138,20 @@ needs! {
     BackupPolicy {
         targets, every, at, time_zone, keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly,
         test_every, alert_after
-    } => { Backups if true, KeptBackups if time_zone.is_some() };
+    } => {
+        Backups if true,
+        KeptBackups if time_zone.is_some(),
+        DefaultBackups if targets.as_ref().is_none_or(Vec::is_empty)
+    };
 
-    TargetSpec { node, allow_plaintext, append_only, read_only, protected, password, verify_every }
+    TargetSpec { node, allow_plaintext, append_only, read_only, opt_in, protected, password, verify_every }
         uses(restic, removable, zfs, ssh)
         => {
             Backups if true,
             KeptBackups if *append_only || *read_only,
             Verification if verify_every.is_some(),
-            ProtectedTargets if *protected || password.is_some()
+            ProtectedTargets if *protected || password.is_some(),
+            DefaultBackups if *opt_in
         };
     ResticTarget { repository, shared, certificate, region } uses(credentials)
         => { TargetAddresses if region.is_some() || repository.starts_with("sftp://") };

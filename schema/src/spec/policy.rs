@@ -19,7 +19,8 @@ pub struct Policy {
     pub failover: Failover,
     /// Which replication snapshots are kept.
     pub snapshots: SnapshotRetention,
-    /// Backups to storage outside of the cluster. By default none are made.
+    /// Backups to storage outside of the cluster. The default is `backup` of the `standard` policy. If that is missing
+    /// or disabled, all targets get nightly backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupPolicy>,
     /// When applications get the current images of their tags. By default they never do by themselves.
@@ -135,6 +136,13 @@ impl Policy {
     #[must_use]
     pub fn standard() -> Self {
         Self::default()
+    }
+
+    /// Returns the backup settings that apply: its own, those of the cluster's `standard` policy, or the defaults.
+    #[must_use]
+    pub fn effective_backup<'a>(&'a self, standard: Option<&'a Self>) -> &'a BackupPolicy {
+        let inherited = standard.and_then(|it| it.backup.as_ref()).filter(|it| !it.is_disabled());
+        self.backup.as_ref().or(inherited).unwrap_or(&BackupPolicy::DEFAULT)
     }
 
     /// Returns the policies of every new cluster: `relaxed`, `standard`, `prompt`.

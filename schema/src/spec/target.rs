@@ -37,6 +37,9 @@ pub struct TargetSpec {
     /// Whether the cluster only restores the backups there. It adds none, and deletes none.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
+    /// Whether it gets backups only from the policies that name it in `backup.targets`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub opt_in: bool,
     /// Whether the server keeps snapshots or versions of the target that the login of the nodes cannot delete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub protected: bool,

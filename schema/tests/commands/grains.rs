@@ -36,7 +36,8 @@ pub(crate) fn of_operations() -> Vec<Command> {
         start(failover),
         start(Work::Drain { node: NODE }),
         start(Work::Snapshot { grain: GRAIN, name: name("before") }),
-        start(Work::Restore { grain: GRAIN, snapshot: Guid(5) }),
+        start(Work::Restore { grain: GRAIN, snapshot: Guid(5), is_undo: false }),
+        start(Work::Restore { grain: GRAIN, snapshot: Guid(5), is_undo: true }),
         Command::StartOperation { operation: OPERATION, work: clone, definition: Some(text()) },
         Command::CancelOperation { operation: OPERATION },
         Command::EnterPhase { operation: OPERATION, phase: Phase::Warm },
@@ -248,6 +249,7 @@ pub(crate) fn of_applications() -> Vec<Command> {
         UpdateStep::Stopped { operation, before: snapshot(Purpose::User(name("before-update-7"))) },
         UpdateStep::Try { operation },
         UpdateStep::Undo { before: Guid(1), why: why(), seen: Some(17) },
+        UpdateStep::Checked { errors: [("db".to_owned(), why())].into() },
     ];
     let steps = steps.map(|step| Command::AdvanceUpdate { grain: GRAIN, epoch: EPOCH, step });
     let checked =

@@ -1,7 +1,7 @@
 apiVersion: scrap/v1
 kind: Policy
 metadata: {name: p0}
-spec: {backup: {targets: []}}
+spec: {backup: {targets: [nas, nas]}}
 ---
 apiVersion: scrap/v1
 kind: Policy

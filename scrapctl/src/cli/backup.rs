@@ -218,7 +218,7 @@ pub(crate) struct TargetCreateArgs {
     /// The node that has the directory, or that alone reaches the server; the default for a directory is the only node
     #[arg(long, add = complete::name(names::NODE))]
     pub(crate) node: Option<Name>,
-    /// Back up only the grains with this policy; may be repeated. The default is every policy that exists now
+    /// Back up only the grains with this policy; may be repeated. The default is all grains
     #[arg(long, add = complete::name(names::POLICY))]
     pub(crate) policy: Vec<Name>,
     /// For sftp: secret with the private key

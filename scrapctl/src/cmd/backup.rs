@@ -183,8 +183,9 @@ async fn simulate(ctx: &Ctx, args: &BackupSimulateArgs) -> Result<()> {
     let policy: PolicyView = ctx.read_object(POLICY, name, &[]).await?;
     let call = ApiCall::get(&["policies", name.as_str(), "simulation"]).query("for", args.duration);
     let view: SimulationView = ctx.client.send_for_json(&restore::slow(call)).await?;
-    if policy.spec.backup.is_none() {
-        ctx.print.note(&format!("policy {name} makes no backups; these are the default settings"));
+    if policy.spec.backup.is_some_and(|it| it.is_disabled()) {
+        ctx.print
+            .note(&format!("policy {name} makes no backups, because `backup.targets` is empty"));
     }
     let clock = ctx.clock();
     let grid = |_| render::simulation_grid(&view, &clock);

@@ -174,7 +174,7 @@ fn changed_settings(present: &GrainView, args: &ProxyCreateArgs) -> Result<Vec<S
     Ok(all.into_iter().filter(|key| before.get(*key) != after.get(*key)).cloned().collect())
 }
 
-/// Returns the policy for a new proxy, unless the user has chosen one or it exists. It has the backups of `standard`.
+/// Returns the policy for a new proxy, unless the user has chosen one or it exists.
 async fn new_policy(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Option<Manifest>> {
     let policies: Vec<PolicyView> = ctx.read(ApiCall::get(&["policies"])).await?;
     let named = |name: &str| policies.iter().find(|it| it.metadata.name.as_str() == name);
@@ -186,7 +186,6 @@ async fn new_policy(ctx: &Ctx, args: &ProxyCreateArgs) -> Result<Option<Manifest
     (policy.failover.after, policy.failover.max_data_loss) =
         (Span::ZERO, Span::from_secs(30 * 24 * 3600));
     policy.replicate.every = Span::from_secs(5);
-    policy.backup = named(Policy::standard_name().as_str()).and_then(|it| it.spec.backup.clone());
     let document = json!({"apiVersion": API_VERSION, "kind": "Policy", "metadata": {"name": NAME}, "spec": policy});
     app::parse_manifest("the policy", &document).map(Some)
 }

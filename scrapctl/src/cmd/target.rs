@@ -6,8 +6,7 @@ use scrap_schema::api::{BackupSeriesView, NodeView, PolicyView, TargetView};
 use scrap_schema::backup::{BackupError, Keep, Verification};
 use scrap_schema::id::Name;
 use scrap_schema::kind::{Policies, Targets};
-use scrap_schema::spec::{ResticTarget, SshLogin, TargetCredentials, TargetSpec};
-use serde_json::json;
+use scrap_schema::spec::{Policy, ResticTarget, SshLogin, TargetCredentials, TargetSpec};
 
 use super::kinds::Object as _;
 use super::names::{POLICY, TARGET};
@@ -37,7 +36,7 @@ pub(super) async fn run(ctx: &Ctx, command: TargetCommand) -> Result<()> {
     }
 }
 
-/// Creates a restic target, adds it to policies, and waits for the first backups.
+/// Creates a restic target, and waits for the first backups.
 async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<()> {
     let TargetCreateArgs { name, repository, mut node, policy, ssh_key, host_key, user, secret } =
         args;
@@ -49,30 +48,19 @@ async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<()> {
         })?;
         node = Some(only.metadata.name);
     }
-    let mut policies: Vec<PolicyView> = Vec::new();
-    for chosen in &policy {
-        policies.push(ctx.read_object(POLICY, chosen, &[]).await?);
-    }
-    if policy.is_empty() {
-        policies = ctx.client.get(&["policies"]).await?;
-    }
-    for view in &mut policies {
-        match &mut view.spec.backup {
-            Some(backup) if backup.targets.contains(&name) => (),
-            Some(backup) => backup.targets.push(name.clone()),
-            None => {
-                let nightly = serde_json::from_value(json!({"targets": [name]}));
-                view.spec.backup =
-                    Some(nightly.map_err(|it| CommandFailure::local(it.to_string()))?);
-            }
-        }
-    }
+    let policies = policies_with(ctx, &name, &policy).await?;
     let credentials = user.zip(secret).map(|(user, secret)| TargetCredentials { user, secret });
     let restic =
         ResticTarget { repository, shared: false, credentials, certificate: None, region: None };
     let has_login = ssh_key.is_some() || host_key.is_some();
     let ssh = has_login.then_some(SshLogin { key: ssh_key, host_key, port: None });
-    let spec = TargetSpec { restic: Some(restic), node, ssh, ..TargetSpec::default() };
+    let spec = TargetSpec {
+        restic: Some(restic),
+        node,
+        ssh,
+        opt_in: !policy.is_empty(),
+        ..TargetSpec::default()
+    };
     kinds::create::<Targets>(ctx, &name, spec, policies.iter().map(Policies::manifest).collect())
         .await?;
     ctx.print.note("keep the key of `scrapctl backup key` outside of the cluster: no backup can be restored without it after all nodes are lost");
@@ -81,6 +69,32 @@ async fn create(ctx: &Ctx, args: TargetCreateArgs) -> Result<()> {
     } else {
         until_idle(ctx, &name, false).await.map(|view| print_notices(ctx, &view))
     }
+}
+
+/// Returns the policies that have to name a new target: the chosen ones, or else all that list their targets.
+async fn policies_with(ctx: &Ctx, target: &Name, chosen: &[Name]) -> Result<Vec<PolicyView>> {
+    let all: Vec<PolicyView> = ctx.client.get(&["policies"]).await?;
+    let targets: Vec<TargetView> = ctx.client.get(&["targets"]).await?;
+    let standard = all.iter().find(|it| it.metadata.name == Policy::standard_name());
+    let lists_targets = |it: &&PolicyView| {
+        it.spec.backup.as_ref().is_some_and(|it| it.targets.is_some() && !it.is_disabled())
+    };
+    let mut policies =
+        Vec::from_iter(all.iter().filter(|_| chosen.is_empty()).filter(lists_targets).cloned());
+    for name in chosen {
+        policies.push(ctx.read_object(POLICY, name, &[]).await?);
+    }
+    for view in &mut policies {
+        let mut backup = view.spec.effective_backup(standard.map(|it| &it.spec)).clone();
+        let mut names =
+            backup.targets_among(targets.iter().map(|it| (&it.metadata.name, &it.spec)));
+        if !names.contains(&target) {
+            names.push(target);
+        }
+        backup.targets = Some(names.into_iter().cloned().collect());
+        view.spec.backup = Some(backup);
+    }
+    Ok(policies)
 }
 
 fn print_notices(ctx: &Ctx, view: &TargetView) {
@@ -221,7 +235,7 @@ async fn wait_for_kept_backups(ctx: &Ctx, name: &Name) -> Result<()> {
     let status = until_idle(ctx, name, false).await?.status;
     if status.failure.is_some() || kept.iter().any(|backup| backup.disk != status.disk) {
         ctx.print.note(&format!(
-            "warning: target {name} may not have saved which backups are kept. If you apply it again, check `scrapctl backup ls GRAIN` before a policy names it"
+            "warning: target {name} may not have saved which backups are kept. To use it again, apply it with `optIn: true`, and check `scrapctl backup ls GRAIN` first"
         ));
     }
     Ok(())

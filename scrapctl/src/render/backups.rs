@@ -73,6 +73,7 @@ fn state(status: &BackupStatus) -> (&'static str, Tone) {
         BackupStatus { overdue: true, .. } => ("too old", Tone::Warn),
         BackupStatus { last_good: None, .. } => ("no backup yet", Tone::Warn),
         BackupStatus { on_disk_of: Some(_), .. } => ("on a node's own disk", Tone::Warn),
+        BackupStatus { lacks, .. } if !lacks.is_empty() => ("partial", Tone::Warn),
         BackupStatus { .. } => ("ok", Tone::Good),
     }
 }
@@ -196,19 +197,30 @@ pub(crate) fn result(
         }
         (None, Some(backup @ Backup { size, added, .. })) => {
             let kept = kept(backup, clock).map(|kept| format!("; {kept}")).unwrap_or_default();
+            let lacks =
+                lacking_data(&series.status).map(|it| format!("; {it}")).unwrap_or_default();
             let (size, added) =
                 (size.unwrap_or_default().rounded(), added.unwrap_or_default().rounded());
-            format!("{tick} {grain} on {target}: backed up {size}, {added} added{kept}\n")
+            format!("{tick} {grain} on {target}: backed up {size}, {added} added{kept}{lacks}\n")
         }
         (None, None) => format!("{cross} {grain} on {target}: no backup\n"),
     }
+}
+
+/// Names the data of a grain that has no backup, or else the volumes that no restore test has covered.
+fn lacking_data(BackupStatus { lacks, untested, last_test, .. }: &BackupStatus) -> Option<String> {
+    if !lacks.is_empty() {
+        return Some(format!("no current backup of {}", clean(&lacks.join(", "))));
+    }
+    let untested = Vec::from_iter(untested.iter().map(Name::as_str)).join(", ");
+    (last_test.is_some() && !untested.is_empty()).then(|| format!("not tested: {untested}"))
 }
 
 /// Returns the section of `info` about backups.
 pub(super) fn of_grain(all: &[BackupStatus], clock: &LocalClock, theme: Theme) -> String {
     let title = theme.paint(Tone::Strong, "backups");
     if all.is_empty() {
-        return format!("{title}\n  none: its policy names no backup target\n");
+        return format!("{title}\n  none: it has no backup target\n");
     }
     let mut text = format!("{title}\n");
     for status in all {
@@ -224,6 +236,7 @@ pub(super) fn of_grain(all: &[BackupStatus], clock: &LocalClock, theme: Theme) -
         let state = theme.paint(tone, state);
         text.push_str(&format!("  {}  {state}: {last}, {tested}\n", status.target));
         text.extend(status.warning.iter().map(|warning| format!("  {}\n", clean(warning))));
+        text.extend(lacking_data(status).map(|it| format!("  {it}\n")));
         let lines = |what, failure| failure_lines(what, failure, clock, theme);
         text.extend(status.failure.iter().map(|it| lines("backups fail", it)));
         text.extend(status.test_failure.iter().map(|it| lines("restore tests fail", it)));

@@ -80,7 +80,8 @@ pub(crate) fn info(policy: &PolicyView, theme: Theme) -> String {
             keep.keep_last, keep.keep_hourly, keep.keep_daily
         ),
     );
-    text.field("backups", policy.spec.backup.as_ref().map_or("none".to_owned(), backups));
+    let inherited = "as in policy standard; by default nightly, to all targets";
+    text.field("backups", policy.spec.backup.as_ref().map_or(inherited.to_owned(), backups));
     if let Some(budget) = &policy.spec.availability {
         text.field("downtime", format!("at most {} in a month", budget.downtime));
     }
@@ -106,7 +107,10 @@ fn failover(Policy { replicate, failover, .. }: &Policy) -> String {
 }
 
 fn backups(policy: &BackupPolicy) -> String {
-    let targets = join_names(&policy.targets);
+    if policy.is_disabled() {
+        return "none".to_owned();
+    }
+    let targets = policy.targets.as_ref().map_or("all targets".to_owned(), join_names);
     let keep = policy.keep_rules().into_iter().map(|(rule, count)| format!("{count} {rule}"));
     let tests = match policy.test_every {
         Span::ZERO => "no restore tests".to_owned(),

@@ -94,13 +94,15 @@ pub(crate) fn text(
 
 /// Returns the hint for a reason or a notice, if no other command shows its remedy.
 fn hint_line(cluster: &ClusterView, message: &str, clock: &LocalClock) -> Option<String> {
-    const CODES: [FindingCode; 9] = [
+    const CODES: [FindingCode; 11] = [
         FindingCode::DiskFailing,
         FindingCode::SyncSilent,
         FindingCode::NodeLocked,
         FindingCode::KeySourceFailing,
         FindingCode::NodeNotEncrypted,
         FindingCode::SecretsExposed,
+        FindingCode::NoBackups,
+        FindingCode::UpdatesFailing,
         FindingCode::BackupsStopped,
         FindingCode::BackupsErasable,
         FindingCode::TargetNotAppendOnly,

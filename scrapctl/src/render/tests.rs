@@ -100,7 +100,7 @@ fn grain_renders_in_detail() {
         copies
           bob         9.0 s behind
         backups
-          none: its policy names no backup target
+          none: it has no backup target
     "#]]
     .assert_eq(&crate::render::grain_details::info(&grain("xmpp"), &clock(), PLAIN));
 }
@@ -156,7 +156,7 @@ fn grain_details_show_failing_conditions() {
         snapshots
           before-upgrade  2026-11-20 23:00:00  000000000000a1b2
         backups
-          none: its policy names no backup target
+          none: it has no backup target
         last failover
           2026-11-20 00:00:00  bob → ada, epoch 4: lost at most 12 s of writes between 2026-11-19 23:59:48 and 2026-11-20 00:00:00; at least 180.0 KiB
         waiting: grain mail-alice: bob does not answer

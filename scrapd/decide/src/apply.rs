@@ -59,6 +59,7 @@ use self::child_volumes::with_children;
 use crate::state::cluster::{Cluster, IdempotentResponse, Key, Outcome};
 use crate::state::refusal::Refusal;
 
+pub use app_data::withheld_text;
 pub use change::EVENTS_MAX;
 pub use child_volumes::require_children;
 pub use nodes::removal_refusals;

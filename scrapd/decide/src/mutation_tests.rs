@@ -109,7 +109,8 @@ fn cancelled_restart_releases_the_grain() {
 fn snapshot_before_restore_is_restorable_by_users() {
     let mut world = TestCluster::web(&[2]);
     let (grain, epoch, before) = (WEB, Epoch(1), snapshot("1.9#"));
-    let operation = world.begin(Work::Restore { grain, snapshot: snapshot("1.1").guid });
+    let operation =
+        world.begin(Work::Restore { grain, snapshot: snapshot("1.1").guid, is_undo: false });
     world.apply_ok(Command::GrainRestored {
         grain,
         epoch,
@@ -377,7 +378,8 @@ fn copies_stay_until_the_owner_has_confirmed_its_data() {
 #[test]
 fn restore_takes_a_snapshot_first() {
     let mut world = TestCluster::web(&[2]);
-    let operation = world.begin(Work::Restore { grain: WEB, snapshot: snapshot("1.4").guid });
+    let operation =
+        world.begin(Work::Restore { grain: WEB, snapshot: snapshot("1.4").guid, is_undo: false });
     let mut host = host(&world, facts(DatasetRole::Owner, "1.4 1.5", 1));
     let restores = |world: &TestCluster, host: &HostFacts| {
         orders(world, 1, host).iter().any(|it| matches!(it, HostAction::Restore { .. }))

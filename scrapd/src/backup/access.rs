@@ -139,13 +139,13 @@ pub(super) struct OpenTarget {
 }
 
 impl OpenTarget {
-    /// Opens a target of the cluster. A job that writes creates it, unless it has existed before.
+    /// Opens a target of the cluster. With `may_create`, creates it unless it has existed before.
     pub(super) async fn open(
         local: &LocalNode,
         name: &Name,
-        writes: bool,
+        may_create: bool,
     ) -> Result<Self, BackupError> {
-        Self::open_in(local, &local.host.datasets, name, writes).await
+        Self::open_in(local, &local.host.datasets, name, may_create).await
     }
 
     /// Works like [`Self::open`]. A ZFS target exchanges its streams with `datasets`.
@@ -153,14 +153,14 @@ impl OpenTarget {
         local: &LocalNode,
         datasets: &AnyDatasets,
         name: &Name,
-        writes: bool,
+        may_create: bool,
     ) -> Result<Self, BackupError> {
         let state = local.consensus.read(|cluster| cluster.targets.get(name).cloned());
         let state = state.ok_or_else(|| no_target(name))?;
         let TargetKeys { secrets, of_grains } = keys(&local.certificates, name).await?;
         // Each removable disk is new once, and a ZFS dataset cannot be created while its pool is missing.
         let is_new = !state.initialized || state.spec.restic.is_none();
-        let create = writes && is_new && !state.spec.read_only;
+        let create = may_create && is_new && !state.spec.read_only;
         let access =
             TargetAccess { spec: &state.spec, secrets: &secrets, disk: state.disk_name(), create };
         let (open, reporter) =

@@ -139,7 +139,7 @@ fn configuration_retention() -> BackupPolicy {
         keep_weekly: Some(4),
         keep_monthly: Some(12),
         keep_yearly: Some(10),
-        ..BackupPolicy::to(Vec::new())
+        ..BackupPolicy::DEFAULT
     }
 }
 

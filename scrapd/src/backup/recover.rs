@@ -128,13 +128,13 @@ impl<'a> Recovery<'a> {
     async fn create_policy(&mut self, name: &Name, policy: &Policy) -> Result<(), BackupError> {
         let mut policy = policy.clone();
         let mut lacking = Vec::new();
-        if let Some(backup) = &mut policy.backup {
-            (backup.targets, lacking) = backup
-                .targets
-                .drain(..)
-                .partition(|it| self.read(|cluster| cluster.targets.contains_key(it)));
+        if let Some(backup) = policy.backup.as_mut().filter(|it| !it.is_disabled()) {
+            let exists = |it: &Name| self.read(|cluster| cluster.targets.contains_key(it));
+            let found: Vec<Name>;
+            (found, lacking) = backup.targets.take().into_iter().flatten().partition(exists);
+            // An empty list would disable the backups.
+            backup.targets = Some(found).filter(|it| !it.is_empty());
         }
-        policy.backup.take_if(|backup| backup.targets.is_empty());
         let present =
             self.read(|cluster| cluster.policies.get(name).map(|state| state.policy.clone()));
         for target in lacking {

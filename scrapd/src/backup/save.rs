@@ -19,7 +19,7 @@ use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::spec::{GrainSpec, PreSnapshot, Workload};
 use scrap_schema::time::Timestamp;
-use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::io::AsyncRead;
 use tokio_util::sync::CancellationToken;
 
 use super::access::{OpenTarget, local_error};
@@ -35,8 +35,6 @@ use crate::logging::chain;
 const SNAPSHOT_WAIT: (Duration, Duration) = (Duration::from_secs(300), Duration::from_millis(50));
 /// After this time, a backup leaves out the members of the group that are busy.
 const GROUP_WAIT: Duration = Duration::from_secs(30);
-/// Number of bytes at the end of the error output of a program that a warning contains.
-const OUTPUT_MAX: usize = 200;
 
 /// Runs the `preSnapshot` programs of a grain and its group, and takes their snapshots.
 pub(super) async fn take_snapshot(
@@ -121,27 +119,21 @@ async fn run_program(
         let mut child = local.host.runtime.exec(order).await.map_err(|error| chain(&error))?.child;
         drop(child.stdin.take());
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        let (_, message, status) =
-            tokio::join!(last_output(stdout), last_output(stderr), child.wait());
+        let ((), (), status) = tokio::join!(discard(stdout), discard(stderr), child.wait());
         match status.map_err(|error| error.to_string())? {
             status if status.success() => Ok(()),
-            status if message.is_empty() => Err(status.to_string()),
-            status => Err(format!("{status}: {message}")),
+            status => Err(format!("{status}; for its output, run it with `scrapctl exec`")),
         }
     };
     let ended = tokio::time::timeout(Duration::from_millis(program.timeout.ms()), run).await;
     ended.unwrap_or_else(|_| Err(format!("it was killed after {}", program.timeout)))
 }
 
-/// Reads all output of a program, and returns its end as one line.
-async fn last_output(pipe: Option<impl AsyncRead + Unpin>) -> String {
-    let (mut last, mut piece) = (Vec::new(), vec![0; 16 << 10]);
-    let Some(mut pipe) = pipe else { return String::new() };
-    while let Ok(read @ 1..) = pipe.read(&mut piece).await {
-        last.extend(piece.iter().take(read));
-        last.drain(..last.len().saturating_sub(OUTPUT_MAX));
+/// Discards the output of a program. It can contain passwords or data, and viewers and notifiers get the warning.
+async fn discard(pipe: Option<impl AsyncRead + Unpin>) {
+    if let Some(mut pipe) = pipe {
+        drop(tokio::io::copy(&mut pipe, &mut tokio::io::sink()).await);
     }
-    String::from_utf8_lossy(&last).replace(char::is_control, " ").trim().to_owned()
 }
 
 /// The snapshot that a backup contains.
@@ -185,11 +177,11 @@ pub(super) async fn save(
             id,
             time,
         };
-        Some((label, previous, base_keys(cluster), grain.spec.clone()))
+        Some((label, previous, base_keys(cluster), grain.spec.clone(), !target.awaits_creation()))
     });
-    let Some((label, previous, bases, spec)) = described else { return Ok(None) };
+    let Some((label, previous, bases, spec, may_create)) = described else { return Ok(None) };
     let datasets = local.host.datasets.beside(grain).map_err(local_error)?;
-    let open = OpenTarget::open_in(local, &datasets, name, true).await?;
+    let open = OpenTarget::open_in(local, &datasets, name, may_create).await?;
     let source = Source::Snapshot {
         id: DatasetId::Grain(grain),
         previous: previous.as_deref(),

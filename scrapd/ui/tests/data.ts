@@ -39,24 +39,15 @@ scenario('file_of_a_snapshot_is_downloaded_and_put_back', async () => {
   assert.equal(await content(), 'first');
 });
 
-scenario('folder_is_put_back_and_only_the_snapshot_of_an_old_restore_is_removed', async () => {
-  const list = () => read<Schemas['SnapshotsView']>('/v1/grains/wiki/snapshots');
-  const names = async () => (await list()).snapshots.flatMap((it) => it.name ?? []).sort();
-  const earlier = await names();
-  assert.match(earlier.join(' '), /^before-put-back-\S+ monday$/);
-  await page.route('**/wiki/snapshots', async (route) => {
-    if (route.request().method() !== 'GET') return route.fallback();
-    const json = await list();
-    for (const it of json.snapshots) if (earlier.includes(it.name ?? '')) it.created = '2020-01-01T00:00:00Z';
-    return route.fulfill({ json });
-  });
+scenario('folder_is_put_back_after_a_snapshot_that_expires', async () => {
   await inWiki('rm -r pages');
   await click('Top');
   await click('Put back', row('pages'));
   await confirm('Put it back', 'is restored');
-  await page.unroute('**/wiki/snapshots');
   assert.equal(await content(), 'first');
-  assert.deepEqual((await names()).map((it) => earlier.includes(it)), [false, true]);
+  const { snapshots } = await read<Schemas['SnapshotsView']>('/v1/grains/wiki/snapshots');
+  // The leader recognizes them by this name.
+  assert.equal(snapshots.filter((it) => /^before-put-back-\d{8}-\d{6}-\d{3}$/.test(it.name ?? '')).length, 2);
 });
 
 scenario('snapshot_is_cloned_restored_and_deleted', async () => {
@@ -140,6 +131,8 @@ scenario('new_target_gets_backups_and_warns_of_its_disk_and_of_having_no_policy'
   await checkAccessibility();
 
   for (const { metadata: { name }, spec } of policies) await apply('Policy', { name }, spec);
+  const target = await read<Schemas['TargetView']>('/v1/targets/my-target');
+  await apply('BackupTarget', { name: 'my-target' }, { ...target.spec, optIn: true });
   await open('backups/targets');
   await see('no policy uses', row('my-target'));
   await scrapctl('target', 'rm', 'my-target', '--yes');

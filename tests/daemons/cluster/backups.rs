@@ -190,6 +190,14 @@ async fn faults_of_a_target_are_reported_and_end() -> anyhow::Result<()> {
     assert_fails(&cluster, "backup now", "it was killed after 1s").await?;
     let list = ctl(&cluster, "backup ls book -o name").await?;
     assert_eq!(list.lines().count(), 2, "the last good backup has to stay: {list}");
+
+    let loud = "  backup: {preSnapshot: {command: [sh, -c, 'echo pass$((1 + 1)) >&2; exit 7']}}\n";
+    cluster.api.apply(&(book.manifest()? + loud)).await?;
+    assert_fails(&cluster, "backup now", "exit status: 7").await?;
+    for line in ["status", "events", "-o json backup ls book"] {
+        let output = try_ctl(&cluster, line).await?.1;
+        assert!(output.contains("preSnapshot") && !output.contains("pass2"), "{line}: {output}");
+    }
     cluster.end().await
 }
 

@@ -80,6 +80,7 @@ async fn failover_is_reported_by_a_new_leader_and_waits_for_a_server_that_is_off
     ensure!(ctl(&cluster, "status").await?.1.contains("notifier ana fails: no connection"));
     let first = cluster.leader().await?;
     cluster.create_guestbook(&first, 2).await?;
+    pushed(port, "no backups are made").await?;
     cluster.node_mut(&first)?.kill9_with_grains()?;
 
     let message = pushed(port, "book is back after a failover").await?;

@@ -37,7 +37,8 @@ impl Sim {
                 self.request(put.into());
                 let mut policy =
                     self.committed.policies.get(&name).context("no such policy")?.policy.clone();
-                policy.backup = Some(BackupPolicy::to(vec![target]));
+                policy.backup =
+                    Some(BackupPolicy { targets: Some(vec![target]), ..BackupPolicy::DEFAULT });
                 Command::PutPolicy { name, if_index: None, policy }
             }
             ["restore-backup", grain, new @ ..] => {

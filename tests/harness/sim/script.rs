@@ -337,12 +337,16 @@ impl Sim {
             }
             ["restore", grain, snapshot] => {
                 let id = self.grain(grain)?;
-                Work::Restore { grain: id, snapshot: self.user_snapshot(id, snapshot)? }
+                Work::Restore {
+                    grain: id,
+                    snapshot: self.user_snapshot(id, snapshot)?,
+                    is_undo: false,
+                }
             }
             ["restore", grain, "until", seconds] => {
                 let id = self.grain(grain)?;
                 let snapshot = self.newest_snapshot(id, wall(seconds.parse::<u64>()? * 1000))?;
-                Work::Restore { grain: id, snapshot }
+                Work::Restore { grain: id, snapshot, is_undo: false }
             }
             ["clone", from, to] => {
                 let from = self.grain(from)?;

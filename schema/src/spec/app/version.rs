@@ -123,7 +123,7 @@ impl Service {
     }
 }
 
-fn published(services: &BTreeMap<String, Service>) -> BTreeSet<(Protocol, u16)> {
+pub(super) fn published(services: &BTreeMap<String, Service>) -> BTreeSet<(Protocol, u16)> {
     services.values().flat_map(|it| &it.ports).map(|it| (it.protocol, it.port)).collect()
 }
 

@@ -44,12 +44,13 @@ impl Validate for UpdateWindow {
 
 impl Validate for BackupPolicy {
     fn find_faults(&self, faults: &mut Faults) {
-        let distinct = self.targets.iter().collect::<BTreeSet<_>>().len();
+        let targets = self.targets.as_deref().unwrap_or_default();
+        let distinct = targets.iter().collect::<BTreeSet<_>>().len();
         faults.require(
-            (1..=TARGETS_MAX).contains(&distinct) && distinct == self.targets.len(),
+            distinct <= TARGETS_MAX && distinct == targets.len(),
             "/targets",
-            &format!("a policy needs 1 to {TARGETS_MAX} different targets"),
-            "list each target once, or remove `backup` to make no backups",
+            &format!("a policy can name up to {TARGETS_MAX} different targets"),
+            "list each target once, or remove `targets` to use all",
         );
         let hint = format!("use at least {EVERY_MIN}");
         faults.require(self.every >= EVERY_MIN, "/every", "the interval is too short", &hint);

@@ -27,7 +27,7 @@ fn policies_render_as_table_and_in_detail() {
           replicate   2 copies, spread over `zone`, at most 15 s behind; alarm after 2 min
           failover    automatic if the node is unresponsive for 3 min and at most 60 s of writes would be lost
           snapshots   the last 12, one for each of 48 hours and 14 days
-          backups     none
+          backups     as in policy standard; by default nightly, to all targets
     "#]]
     .assert_eq(&policies::info(&all[0], PLAIN));
     expect![[r#"
@@ -35,7 +35,7 @@ fn policies_render_as_table_and_in_detail() {
           replicate   1 copy, at most 15 s behind; alarm after 2 min
           failover    only manually, with `scrapctl failover GRAIN`
           snapshots   the last 12, one for each of 48 hours and 14 days
-          backups     none
+          backups     as in policy standard; by default nightly, to all targets
     "#]]
     .assert_eq(&policies::info(&all[1], PLAIN));
 }

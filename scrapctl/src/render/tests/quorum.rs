@@ -204,6 +204,9 @@ fn quorum_report_shows_different_versions() {
 
           these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.8:
             `umask` and `enable_ipv6` in compose files
+            backups of grains whose policy names no target, and `optIn` of targets
+            restores that keep removed ports, secrets and volumes removed
+            the notice about nightly updates that fail
     "#]]
     .assert_eq(&quorum::text(&view, false, PLAIN));
 }

@@ -1,12 +1,13 @@
 //! Keeps the version of an application in step with its data: whatever replaces the data also selects the version that
-//! has written them.
+//! has written them. It does not return access that was removed since.
 
 use scrap_schema::api::source_secret;
 use scrap_schema::codes::EventCode;
 use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name, NodeId};
+use scrap_schema::operation::Work;
 use scrap_schema::snapshot::{Snapshot, SnapshotName};
-use scrap_schema::spec::app::Version;
+use scrap_schema::spec::app::{Version, Withheld};
 
 use super::change::{EventSubject, StateChange};
 use crate::mutant::{self, Mutant};
@@ -28,6 +29,7 @@ pub(super) fn switch(
     let spec = super::hosts::without_taken(change.cluster, id, spec);
     let grain = change.grain_mut(id)?;
     let Some(former) = Version::of(&grain.spec) else { return Ok(()) };
+    grain.app.update_errors.retain(|it, _| former.services.get(it) == version.services.get(it));
     grain.app.earlier.push(EarlierPeriod {
         version: former,
         period: grain.app.present,
@@ -45,26 +47,43 @@ pub(super) fn switch(
     Ok(())
 }
 
-/// Continues after a mark with the version and the trial of an earlier period.
+/// Continues after a mark with the version and the trial of an earlier period. With `is_undo`, this reverses the last
+/// change of the version.
 fn resume(
     change: &mut StateChange<'_>,
     id: GrainId,
     (version, period): (Version, Period),
     after: Mark,
+    is_undo: bool,
 ) -> Result<(), Refusal> {
-    let grain = change.grain(id)?;
+    let (grain, narrows) =
+        (change.grain(id)?, change.cluster.all_run(Feature::NarrowRestores.since()));
+    let (version, withheld) = match narrows {
+        true => grain.permitted(&version, is_undo),
+        false => (version, Withheld::new()),
+    };
+    let granted = Version::of(&grain.spec).filter(|_| narrows && !is_undo);
     let (name, present) = (grain.name.clone(), grain.app.present);
     let is_same = version.is_in(&grain.spec);
-    if is_same && (period.before, period.on_trial) == (present.before, present.on_trial) {
-        return Ok(());
+    if !is_same || (period.before, period.on_trial) != (present.before, present.on_trial) {
+        switch(change, id, &version, Period { after, ..period })?;
+        let app = &mut change.grain_mut(id)?.app;
+        app.granted = app.granted.take().or(granted);
     }
-    switch(change, id, &version, Period { after, ..period })?;
-    if !is_same {
-        let message =
+    if !is_same || !withheld.is_empty() {
+        let mut message =
             format!("grain {name} runs the version that wrote its data: {}", images(&version));
+        message.extend(withheld_text(&withheld).map(|text| format!("; {text}")));
         change.emit_warning(EventCode::VersionRestored, EventSubject::grain(id), message);
     }
     Ok(())
+}
+
+/// States what a restored version does not get back.
+#[must_use]
+pub fn withheld_text(withheld: &Withheld) -> Option<String> {
+    let all = Vec::from_iter(withheld.iter().map(String::as_str)).join(", ");
+    (!all.is_empty()).then(|| format!("what was removed since stays removed: {all}"))
 }
 
 /// Lists the images of a version for a message.
@@ -102,11 +121,14 @@ pub(super) fn follow_owner(
         // The new owner can lack files that a client has sent. So its request to start the services has to fail.
         *modified = index;
     }
+    // A copy from before a trial undoes its update.
+    let previous = app.earlier.last().map(|it| (&it.version, it.period));
+    let is_undo = app.present.on_trial && previous == writer.as_ref().map(|it| (&it.0, it.1));
     // A copy can also be older than the last change of the architecture.
     app.has_foreign_data |= is_foreign || app.architecture.is_some();
     app.interrupted_restore.take_if(|_| base.is_some());
     match writer.filter(|_| !mutant::is(Mutant::KeepsNewVersion)) {
-        Some(writer) => resume(change, id, writer, after),
+        Some(writer) => resume(change, id, writer, after, is_undo),
         None => Ok(()),
     }
 }
@@ -136,6 +158,8 @@ pub(super) fn follow_restore(
         }
         None => restored.and_then(|name| writer_of(grain, mark_of(name))),
     };
+    let work = change.cluster.operation_of(grain).map(|it| &it.work);
+    let is_undo = matches!(work, Some(Work::Update { .. } | Work::Restore { is_undo: true, .. }));
     let is_replaced = writer.as_ref().is_some_and(|(version, _)| !version.is_in(&grain.spec));
     let app = &mut change.grain_mut(id)?.app;
     app.has_postgres = None;
@@ -143,7 +167,7 @@ pub(super) fn follow_restore(
     if is_replaced && !app.present.on_trial {
         app.undone = Some(Undone { at, why: None, digests: replaced.digests() });
     }
-    writer.map_or(Ok(()), |writer| resume(change, id, writer, mark_of(&before.name)))
+    writer.map_or(Ok(()), |writer| resume(change, id, writer, mark_of(&before.name), is_undo))
 }
 
 /// Records the architecture on which an application has answered.

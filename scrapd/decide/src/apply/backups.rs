@@ -12,15 +12,20 @@ use std::sync::Arc;
 use scrap_schema::backup::{Keep, Origin};
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::BackupCommand;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::snapshot::Guid;
 use scrap_schema::unit::Span;
 
 use self::failures::protected;
 use super::change::{EventSubject, StateChange};
-use crate::state::cluster::{Cluster, DaemonVersion, Key, Outcome, Series, TargetState, Task};
+use crate::state::cluster::{
+    Cluster, DaemonVersion, Grain, Key, Outcome, Series, TargetState, Task,
+};
 use crate::state::refusal::Refusal;
-use crate::state::rules::{backup_policy, describe_grain, find_backup, series_id};
+use crate::state::rules::{
+    backup_policy, backup_targets, describe_grain, find_backup, series_id, with_present_access,
+};
 
 pub(super) use targets::put as put_target;
 
@@ -158,6 +163,18 @@ impl StateChange<'_> {
         }
     }
 
+    /// Records the last access of a grain in its series, from which a restore creates it again.
+    pub(super) fn close_series(&mut self, grain: &Grain) {
+        if !self.cluster.all_run(Feature::NarrowRestores.since()) {
+            return;
+        }
+        for target in self.cluster.targets.keys().cloned().collect::<Vec<_>>() {
+            if let Some(series) = self.series_mut(&target, series_id(grain)) {
+                series.record.definition = with_present_access(&series.record.definition, grain);
+            }
+        }
+    }
+
     /// Returns whether all nodes apply the rules for backups of version 0.1.6.
     fn all_run_0_1_6(&self) -> bool {
         self.cluster.all_run(DaemonVersion::V0_1_6)
@@ -222,7 +239,7 @@ fn requested_targets(
 ) -> Result<Vec<Name>, Refusal> {
     let grain = cluster.grains.get(&grain).ok_or_else(|| Refusal::no_grain(grain))?;
     let (name, policy) = (&grain.name, &grain.spec.policy);
-    let all = backup_policy(cluster, grain).into_iter().flat_map(|policy| &policy.targets);
+    let all = backup_targets(cluster, grain).into_iter();
     let mut targets: Vec<&Name> = all.filter(|it| only.is_none_or(|only| only == *it)).collect();
     if targets.is_empty() {
         let to = only.map(|only| format!(" to target {only}")).unwrap_or_default();

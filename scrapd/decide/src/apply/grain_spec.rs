@@ -1,7 +1,9 @@
 //! Changes the labels, the annotations and the spec of a grain.
 
 use scrap_schema::codes::EventCode;
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, OperationId};
+use scrap_schema::spec::app::Version;
 use scrap_schema::spec::{GrainSpec, Labels, Workload};
 
 use super::allocations::Allocation;
@@ -59,6 +61,19 @@ fn inherit(
     Ok(())
 }
 
+/// Returns whether an edit removes a rule that an undo could return, or changes the rules after a restore.
+fn changes_granted_access(grain: &Grain, spec: &GrainSpec) -> bool {
+    let (old, new) = (grain.program(), spec.program());
+    match grain.app.granted {
+        Some(_) => {
+            old.ingress != new.ingress
+                || old.secrets != new.secrets
+                || Version::of(spec).is_some_and(|it| !it.is_in(&grain.spec))
+        }
+        None => old.ingress.iter().any(|it| !new.ingress.contains(it)),
+    }
+}
+
 /// Like [`update`], without the children of a volume.
 fn update_one(
     change: &mut StateChange<'_>,
@@ -95,7 +110,12 @@ fn update_one(
         change.cluster.with_children(spec.written_volumes()).all(|name| *name != it.name)
     });
     let awaited: Vec<_> = awaited.map(|it| it.name.clone()).collect();
+    let regrants = changes_granted_access(grain, spec)
+        && change.cluster.all_run(Feature::NarrowRestores.since());
     let grain = change.grain_mut(id)?;
+    if regrants {
+        grain.app.granted = Version::of(spec);
+    }
     allocation.write_to(grain);
     if shortens {
         grain.mark_as_behind(&grain.receivers());

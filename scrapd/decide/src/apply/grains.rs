@@ -286,7 +286,9 @@ pub(super) fn remove_permanently(change: &mut StateChange<'_>, id: GrainId) -> R
     let of_app = app_data::secrets_of(grain).filter(|_| grain.spec.app().is_some());
     let secrets: Vec<Name> = of_app.cloned().collect();
     let sources: Vec<Name> = grain.source_secrets().collect();
-    change.cluster.grains.remove(&id);
+    if let Some(removed) = change.cluster.grains.remove(&id) {
+        change.close_series(&removed);
+    }
     app_data::remove_unused_secrets(change, &secrets);
     app_data::remove_unused_sources(change, &sources);
     change.cluster.purged.insert(id);

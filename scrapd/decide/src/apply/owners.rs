@@ -284,8 +284,11 @@ fn emit_assignment_event(
             change.emit_info(EventCode::GrainPlaced, about, message);
         }
         AssignCause::Migrate { .. } => {
-            let message =
-                format!("grain {name}: {source} -> {target}, epoch {epoch}, nothing is lost");
+            let grain = change.grain(id)?;
+            let left = from.and_then(|from| uncopied_data(change.cluster, grain, from));
+            let left = left.filter(|_| change.cluster.all_run(DaemonVersion::V0_1_8));
+            let lost = left.map_or_else(|| loss_text(None), |left| format!("not copied: {left}"));
+            let message = format!("grain {name}: {source} -> {target}, epoch {epoch}, {lost}");
             change.emit_info(EventCode::GrainMoved, about, message);
         }
         AssignCause::Promote { .. } => {
@@ -302,9 +305,14 @@ fn emit_assignment_event(
             change.grain_mut(id)?.last_failover =
                 Some(FailoverRecord { at, from, to, epoch, loss: loss.clone() });
             about.values.loss.clone_from(loss);
-            let lost = loss_text(loss.as_ref());
             let left = change.grain(id).map(|grain| uncopied_data(change.cluster, grain, from))?;
             let left = left.filter(|_| from != to).map(|left| format!("; not copied: {left}"));
+            let lost = match (loss, &left) {
+                (None, Some(_)) if change.cluster.all_run(DaemonVersion::V0_1_8) => {
+                    "its copy is up to date".to_owned()
+                }
+                (None | Some(_), _) => loss_text(loss.as_ref()),
+            };
             let left = left.unwrap_or_default();
             let message =
                 format!("grain {name}: {source} -> {target}, epoch {epoch}, {lost}{left}");

@@ -21,7 +21,7 @@ pub(super) fn put(
             return Ok(Outcome::Unchanged);
         }
     }
-    let mut targets = policy.backup.iter().flat_map(|backup| &backup.targets);
+    let mut targets = policy.backup.iter().flat_map(|backup| &backup.targets).flatten();
     if let Some(target) = targets.find(|target| !change.cluster.targets.contains_key(*target)) {
         return Err(Refusal::not_found("target", target));
     }

@@ -174,7 +174,7 @@ pub fn may_propose(cluster: &Cluster, node: NodeId, command: &Command) -> bool {
             UpdateStep::Abort { .. } | UpdateStep::Stopped { .. } | UpdateStep::Undo { .. } => {
                 owns_grain(cluster, node, grain)
             }
-            UpdateStep::Stop { .. } | UpdateStep::Try { .. } => false,
+            UpdateStep::Stop { .. } | UpdateStep::Try { .. } | UpdateStep::Checked { .. } => false,
         },
         Command::Backup(command) => is_backup_report_of(node, command),
         // A client that guesses the secret of an invitation can contact any node.

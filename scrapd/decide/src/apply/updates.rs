@@ -79,13 +79,18 @@ pub(super) fn advance(
             change.grain_mut(id)?.app.pending = Some(pending);
         }
         UpdateStep::Abort { operation, why } => {
-            pending(operation)?;
+            let errors = errors_of_new_digests(grain, &pending(operation)?.version, why);
             let state = match change.operation(*operation)?.cancel_requested {
                 true => OperationState::Cancelled,
                 false => OperationState::Failed,
             };
             if is_stopping {
                 change.grain_mut(id)?.stage = Stage::Stable;
+            }
+            if state == OperationState::Failed
+                && change.cluster.all_run(Feature::UpdateErrors.since())
+            {
+                change.grain_mut(id)?.app.update_errors.extend(errors);
             }
             finish_with(change, *operation, state, format!("nothing was changed: {why}"))?;
         }
@@ -115,6 +120,9 @@ pub(super) fn advance(
             change.up_to_date(grain, *seen)?;
             undo(change, id, *before, why)?;
         }
+        UpdateStep::Checked { errors } => {
+            change.grain_mut(id)?.app.update_errors.clone_from(errors)
+        }
         UpdateStep::Stop { .. }
         | UpdateStep::Stopped { .. }
         | UpdateStep::Try { .. }
@@ -123,6 +131,18 @@ pub(super) fn advance(
         }
     }
     Ok(Outcome::Done)
+}
+
+/// Returns an error for each service that gets another image of the same tag, as in a nightly update.
+fn errors_of_new_digests(grain: &Grain, version: &Version, why: &str) -> Vec<(String, String)> {
+    let services = grain.spec.app().into_iter().flat_map(|app| &app.services);
+    let moved = services.filter(|(name, old)| {
+        version
+            .services
+            .get(*name)
+            .is_some_and(|new| new.image == old.image && new.digest != old.digest)
+    });
+    moved.map(|(name, _)| (name.clone(), why.to_owned())).collect()
 }
 
 /// Lets the new version start. During maintenance an operator works on the data, so no failure undoes the update.
@@ -137,7 +157,7 @@ fn try_version(
         change.grain_mut(id)?.annotations.remove(CONVERT_FOR);
     }
     let grain = change.grain_mut(id)?;
-    (grain.stage, grain.app.pending) = (Stage::Stable, None);
+    (grain.stage, grain.app.pending, grain.app.granted) = (Stage::Stable, None, None);
     grain.clear_run_state();
     let on_trial = grain.maintenance.is_none();
     let period = Period { after: mark_of(&before.name), before: Some(before.guid), on_trial };
@@ -164,8 +184,12 @@ pub(super) fn repeat_restore(change: &mut StateChange<'_>, id: GrainId) -> Resul
     let Some(snapshot) = grain.app.interrupted_restore.filter(|_| grain.is_free()) else {
         return Ok(());
     };
+    let Period { before, on_trial, .. } = grain.app.present;
+    let is_undo = on_trial
+        && before == Some(snapshot)
+        && change.cluster.all_run(Feature::NarrowRestores.since());
     let operation = change.operation_id(id);
-    begin_for(change, operation, Work::Restore { grain: id, snapshot }, Phase::Data)?;
+    begin_for(change, operation, Work::Restore { grain: id, snapshot, is_undo }, Phase::Data)?;
     let grain = change.grain_mut(id)?;
     (grain.stage, grain.app.interrupted_restore) = (Stage::Restoring { operation, snapshot }, None);
     Ok(())

@@ -36,6 +36,7 @@ mod space;
 mod sync;
 mod text;
 mod tunnels;
+mod updates;
 mod zones;
 
 pub use apply_notes::apply_notes;

@@ -31,6 +31,13 @@ const SETTLED: Span = Span::from_secs(10);
 const REMIND: Span = Span::from_secs(24 * 3_600);
 /// Maximum number of messages that wait for a service.
 const OUTBOX_MAX: usize = 30;
+/// The notices that are reported like problems.
+const SENT_NOTICES: [FindingCode; 4] = [
+    FindingCode::NotifierFailing,
+    FindingCode::StorageFilling,
+    FindingCode::NoBackups,
+    FindingCode::UpdatesFailing,
+];
 /// The problems that an offline node causes.
 const CONSEQUENCES: [FindingCode; 2] = [FindingCode::QuorumAtRisk, FindingCode::PolicyNotMet];
 
@@ -40,8 +47,7 @@ pub fn problems(input: &ViewInput<'_>) -> Option<Vec<Finding>> {
     let mut all = cluster_status(input).reasons;
     // The event of the undo is reported.
     all.retain(|it| it.code != FindingCode::GitUndone);
-    let urgent = [FindingCode::NotifierFailing, FindingCode::StorageFilling];
-    all.extend(notices(input).into_iter().filter(|it| urgent.contains(&it.code)));
+    all.extend(notices(input).into_iter().filter(|it| SENT_NOTICES.contains(&it.code)));
     let is_partial =
         |it: &Finding| [FindingCode::AwaitingReports, FindingCode::NoLeader].contains(&it.code);
     (!all.iter().any(is_partial)).then_some(all)

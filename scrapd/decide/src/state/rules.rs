@@ -28,10 +28,14 @@ pub(crate) use apps::{
     undo_snapshot,
 };
 pub use backups::{
-    CatalogEntry, adopting_node, awaited_backup, backup_policy, describe_grain, find_backup,
-    grain_of_series, is_trial, isolated, may_open_target, node_of_target, origin, series_id,
+    CatalogEntry, adopting_node, awaited_backup, backup_settings, backup_targets, describe_grain,
+    find_backup, grain_of_series, is_trial, isolated, may_open_target, node_of_target, origin,
+    series_id, with_present_access,
 };
-pub(crate) use backups::{backup_nodes, policy_for, restore_node};
+pub(crate) use backups::{
+    backup_nodes, backup_policy, data_without_backup, policy_for, restore_node, targets_of,
+    volumes_with_data,
+};
 pub use battery::stop_duration;
 pub(crate) use battery::{has_mains, is_on_mains, is_outage, next_order_to_resume};
 pub use child_datasets::{data_left_behind, uncopied_data, uncopied_data_hint};

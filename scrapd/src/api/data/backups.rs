@@ -11,7 +11,10 @@ use scrap_decide::explain::health::{backup_series, unchanged_volumes, unrestored
 use scrap_decide::explain::preview::state_after;
 use scrap_decide::leader::backup::simulate;
 use scrap_decide::state::cluster::Cluster;
-use scrap_decide::state::rules::{CatalogEntry, backup_policy, find_backup, grain_of_series};
+use scrap_decide::state::rules::{
+    CatalogEntry, backup_settings, backup_targets, find_backup, grain_of_series,
+    with_present_access,
+};
 use scrap_host::os::clock;
 use scrap_schema::api::{
     BackupBody, BackupDiscardBody, BackupKeepBody, BackupRestoreBody, BackupSeriesView, DryRun,
@@ -84,13 +87,12 @@ fn requested_grains(
         None => cluster.targets.get(name).is_some_and(|target| !target.lacks_disk()),
     };
     let grains = cluster.grains.values().filter(|grain| grain.has_dataset);
-    let grains = grains
-        .filter(|it| backup_policy(cluster, it).is_some_and(|it| it.targets.iter().any(counts)));
+    let grains = grains.filter(|it| backup_targets(cluster, it).into_iter().any(counts));
     let grains: Vec<GrainId> = grains.map(|grain| grain.id).collect();
     match (grains.is_empty(), target) {
         (true, Some(target)) if !cluster.targets.contains_key(target) => Err(ApiError::not_found("target", target)),
         (true, _) => Err(ApiError::new(Code::WrongState, "no grain has a policy with a backup target that is available")
-            .hint("plug in a removable disk, or add a target to `backup.targets` of a policy: docs/backup.md")),
+            .hint("create a target, plug in its disk, or add it to `backup.targets` of a policy: docs/backup.md")),
         (false, _) => Ok(grains),
     }
 }
@@ -180,7 +182,9 @@ fn plan_restore(
             steps,
         );
     }
-    let mut new = definition.clone();
+    let original = grain_of_series(cluster, series.record.id);
+    let mut new =
+        original.map_or_else(|| definition.clone(), |it| with_present_access(definition, it));
     if let Some(name) = &body.name {
         new.name = name.clone();
         new.spec.set_running(body.running);
@@ -189,7 +193,7 @@ fn plan_restore(
     let images =
         if entry.backup.images.is_empty() { "" } else { ", and the images that wrote the data" };
     let create = format!(
-        "create {} {} with the manifest that {} had at its last backup{images}",
+        "create {} {} with the last manifest of {}{images}",
         new.kind().to_lowercase(),
         new.name,
         definition.name
@@ -208,8 +212,7 @@ fn plan_restore(
     (command, steps)
 }
 
-/// Returns the backups that a policy keeps after it has made all of them for some time. A policy without backups is
-/// simulated with the default settings.
+/// Returns the backups that a policy keeps after it has made all of them for some time.
 #[utoipa::path(get, path = "/v1/policies/{name}/simulation", operation_id = "simulate_backups", tag = "backups",
     params(
         ("name" = String, Path, description = "Name of the policy"),
@@ -221,10 +224,13 @@ pub(crate) async fn simulation(api: Api, Named(name): Named, head: Head) -> ApiR
     let duration = query.parsed::<Span>("for", Code::BadQuantity)?.unwrap_or(YEAR);
     let name: Name = name.parse()?;
     let (index, policy) = api.read(|cluster| {
-        (cluster.index, cluster.policies.get(&name).map(|it| it.policy.backup.clone()))
+        (
+            cluster.index,
+            cluster.policies.get(&name).map(|it| backup_settings(cluster, &it.policy).cloned()),
+        )
     });
     let policy = policy.ok_or_else(|| ApiError::not_found("policy", &name))?;
-    let policy = policy.unwrap_or_else(|| BackupPolicy::to(Vec::new()));
+    let policy = policy.unwrap_or(BackupPolicy::DEFAULT);
     let simulated = tokio::task::spawn_blocking(move || simulate(&policy, clock::wall(), duration));
     let view = simulated.await?.map_err(|error| {
         ApiError::invalid("/query/for", &error.to_string())

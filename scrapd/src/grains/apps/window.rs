@@ -8,7 +8,8 @@ use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_host::image::store::ImageError;
 use scrap_host::os::clock;
 use scrap_schema::api::PullBody;
-use scrap_schema::command::Command;
+use scrap_schema::command::{Command, UpdateStep};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::GrainId;
 use scrap_schema::operation::Work;
 use scrap_schema::spec::app::{App, Service, Version};
@@ -35,9 +36,7 @@ pub(super) async fn update_regularly(local: Arc<LocalNode>, shutdown: Cancellati
                 && let Some(grain) = local.consensus.read(|cluster| due(cluster, &mut checked))
             {
                 if let Err(error) = update(&local, &grain).await {
-                    let message =
-                        format!("it cannot update grain {}: {}", grain.name, chain(error.as_ref()));
-                    report_problem(&local, &format!("update {}", grain.id), message).await;
+                    report(&local, &grain, &chain(error.as_ref())).await;
                 }
             }
         }
@@ -69,23 +68,45 @@ fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<
 }
 
 /// Pulls the present images of the tags, and begins an update if they are neither the running nor the undone ones.
+/// A service whose image cannot be pulled keeps the one that it has.
 async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     let mut spec = grain.spec.clone();
     let Some(app) = spec.app_mut() else { return Ok(()) };
     let (before, own) = (app.clone(), grain.app.architecture.clone().or(app.architecture.clone()));
-    for service in app.services.values_mut() {
-        let pinned = pin_current(local, &before, service, own.clone()).await;
-        pinned.map_err(|error| images::one_sentence(&service.image, error))?;
+    let (mut errors, mut changed) = (BTreeMap::new(), Vec::new());
+    for (name, service) in &mut app.services {
+        if let Err(error) = pin_current(local, &before, service, own.clone()).await {
+            let why = images::one_sentence(&service.image, error).to_string();
+            report(local, grain, &why).await;
+            errors.insert(name.clone(), why);
+        }
+        changed.extend((before.services.get(name) != Some(service)).then(|| name.clone()));
     }
     let digests = Version::of(&spec).map(|version| version.digests());
-    if spec == grain.spec || grain.app.undone.as_ref().map(|it| &it.digests) == digests.as_ref() {
-        return Ok(());
+    let is_new =
+        !changed.is_empty() && grain.app.undone.as_ref().map(|it| &it.digests) != digests.as_ref();
+    // These errors end when the new images start.
+    let open = grain.app.update_errors.iter().filter(|(name, _)| is_new && changed.contains(name));
+    errors.extend(open.map(|(name, why)| (name.clone(), why.clone())));
+    if errors != grain.app.update_errors
+        && local.consensus.read(|it| it.all_run(Feature::UpdateErrors.since()))
+    {
+        let step = UpdateStep::Checked { errors };
+        let command = Command::AdvanceUpdate { grain: grain.id, epoch: grain.epoch, step };
+        local.consensus.propose_own(command).await?.outcome?;
     }
-    let (labels, annotations) = (grain.labels.clone(), grain.annotations.clone());
-    let if_index = Some(grain.modified);
-    let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
-    local.consensus.propose_own(command).await?.outcome?;
+    if is_new {
+        let (labels, annotations) = (grain.labels.clone(), grain.annotations.clone());
+        let if_index = Some(grain.modified);
+        let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
+        local.consensus.propose_own(command).await?.outcome?;
+    }
     Ok(())
+}
+
+async fn report(local: &LocalNode, grain: &Grain, why: &str) {
+    let message = format!("it cannot update grain {}: {why}", grain.name);
+    report_problem(local, &format!("update {}", grain.id), message).await;
 }
 
 /// Lets a service run the current image of its tag. Other nodes may lack the login, so a private image is pulled for

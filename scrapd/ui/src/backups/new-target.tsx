@@ -27,14 +27,19 @@ const KINDS = {
   s3: { label: 'Bucket', prefix: 's3:', pattern: 'https://\\S+/\\S+', help: 'https://HOST/BUCKET' },
 };
 
-/** Returns all policies, each with these targets in addition to its own. */
+/** Returns the policies that list their targets, each with these in addition. The others use new targets anyway. */
 export async function policiesWith(targets: string[]) {
-  return (await body(api.GET('/v1/policies'))).map(({ metadata: { name, labels, annotations }, spec }) => ({
+  const listing = (await body(api.GET('/v1/policies'))).filter((it) => it.spec.backup?.targets?.length);
+  return listing.map(({ metadata: { name, labels, annotations }, spec }) => ({
     apiVersion: 'scrap/v1' as const,
     kind: 'Policy' as const,
     metadata: { name, labels, annotations },
     spec: { ...spec, backup: { ...spec.backup, targets: [...new Set([...spec.backup?.targets ?? [], ...targets])] } },
   }));
+}
+
+function targetManifest(name: string, spec: Schemas['TargetSpec']) {
+  return { apiVersion: 'scrap/v1' as const, kind: 'BackupTarget' as const, metadata: { name }, spec };
 }
 
 async function untilIdle(name: string): Promise<Target['status']> {
@@ -65,7 +70,8 @@ async function createTested(name: string, spec: Schemas['TargetSpec'], allowsOwn
     throw new ApiError({ status: 0, detail: `target ${name} exists already`, hint: 'choose another name' });
   }
   report('Testing the target');
-  await api.POST('/v1/apply', { body: [{ apiVersion: 'scrap/v1', kind: 'BackupTarget', metadata: { name }, spec }] });
+  // No backup begins before the test has passed.
+  await api.POST('/v1/apply', { body: [targetManifest(name, { ...spec, optIn: true })] });
   const { failure, notices = [] } = await untilIdle(name);
   if (!failure && (allowsOwnDisk || notices.every((it) => it.code !== 'target-on-own-disk'))) return;
   await api.DELETE('/v1/targets/{name}', { params: { path: { name }, query: { force: true } } });
@@ -77,8 +83,8 @@ async function createTested(name: string, spec: Schemas['TargetSpec'], allowsOwn
 }
 
 /** Does not wait for the first backups: they can take hours, and are useless without the recovery key. */
-async function startBackups(name: string): Promise<Outcome> {
-  await api.POST('/v1/apply', { body: await policiesWith([name]) });
+async function startBackups(name: string, spec: Schemas['TargetSpec']): Promise<Outcome> {
+  await api.POST('/v1/apply', { body: [targetManifest(name, spec), ...await policiesWith([name])] });
   const { key } = await body(api.GET('/v1/recovery-key'));
   const content = (
     <div class="fields">
@@ -120,18 +126,19 @@ export function NewTarget() {
   const isOnOwnDisk = warned.value === location;
   const saved = useSignal('');
   const run = async (report: Report) => {
-    if (saved.value === name.value + location) return startBackups(name.value);
+    const spec = { restic: { repository, credentials }, node, ssh };
+    if (saved.value === name.value + location) return startBackups(name.value, spec);
     const allowsOwnDisk = isOnOwnDisk && keepsOwnDisk.value;
     // ssh rejects a key without its final newline.
     if (!isDisk) await putSecret(secret, key.value.trim() + (isSftp ? '\n' : ''));
-    await createTested(name.value, { restic: { repository, credentials }, node, ssh }, allowsOwnDisk, report)
+    await createTested(name.value, spec, allowsOwnDisk, report)
       .catch(async (error: unknown) => {
         if (error instanceof OwnDiskError) [warned.value, keepsOwnDisk.value] = [location, false];
         if (!isDisk) await api.DELETE('/v1/secrets/{name}', named(secret)).catch(() => undefined);
         throw error;
       });
     saved.value = name.value + location;
-    return startBackups(name.value);
+    return startBackups(name.value, spec);
   };
   const choose = (it: keyof typeof KINDS) => ([kind.value, place.value, key.value] = [it, '', '']);
   return (
@@ -159,7 +166,7 @@ export function NewTarget() {
           <TextField label="Secret access key" value={key} type="password" required />
         </div>
       )}
-      <p>All policies get this target. Everything is backed up now, and then on their schedule, by default nightly.</p>
+      <p>Grains and volumes get a backup now, and then on their policy's schedule, by default nightly.</p>
     </Action>
   );
 }

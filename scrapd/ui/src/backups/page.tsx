@@ -27,12 +27,7 @@ function AllSeries({ all }: { all: BackupSeries[] }) {
   const removedId = useLocation().query.removed;
   const removed = all.filter((it) => removedId && it.id === removedId);
   const rows = all.toSorted((a, b) => Number(needsAttention(b.status)) - Number(needsAttention(a.status)));
-  const empty = (
-    <>
-      No policy makes backups. Add a <a href="/ui/backups/targets">target</a>,
-      or name an existing one in a <a href="/ui/settings/policies">policy</a>.
-    </>
-  );
+  const empty = <>No grain has a backup <a href="/ui/backups/targets">target</a>.</>;
   return (
     <>
       {removed[0] && (

@@ -19,9 +19,23 @@ export function needsAttention(status: BackupStatus): boolean {
   return backupProblem(status) !== undefined;
 }
 
-/** Returns the newest restore test. One from a node's own disk does not prove that the data survives this disk. */
+function coversAllData({ lacks, untested }: BackupStatus): boolean {
+  return !lacks?.length && !untested?.length;
+}
+
+/**
+ * Returns the newest restore test, if all data of the grain has passed one. A test from a node's own disk does not
+ * prove that the data survives this disk.
+ */
 export function newestProof(statuses: BackupStatus[]): Schemas['RestoreTest'] | undefined {
-  return highest(statuses.filter((it) => !it.onDiskOf).flatMap((it) => it.lastTest ?? []), (it) => Date.parse(it.at));
+  const proofs = statuses.filter((it) => !it.onDiskOf && coversAllData(it)).flatMap((it) => it.lastTest ?? []);
+  return highest(proofs, (it) => Date.parse(it.at));
+}
+
+/** Names the data of a grain that has no current backup, although the grain has one. */
+export function lackingData(statuses: BackupStatus[]): string | undefined {
+  const good = statuses.filter((it) => it.lastGood && !it.onDiskOf);
+  return good.every((it) => it.lacks?.length) ? good[0]?.lacks?.join(', ') : undefined;
 }
 
 /** Returns a node whose own disk has backups of a grain, unless the grain has others. */
@@ -37,6 +51,8 @@ export function BackupSummary({ statuses = [] }: { statuses?: BackupStatus[] }) 
   if (problem) return <State tone="warn">{capital(problem.word)}{last && `, last good one ${ago(last)}`}</State>;
   if (node) return <State tone="warn">Backup only on {node}'s own disk</State>;
   if (!last) return <State tone="dim">No backup{statuses.length > 0 && ' yet'}</State>;
+  const lacking = lackingData(statuses);
+  if (lacking) return <State tone="warn">No backup of {lacking}</State>;
   return <State tone="ok">Backed up {ago(last)}{newestProof(statuses) && ', restore tested'}</State>;
 }
 
@@ -46,6 +62,10 @@ export function BackupState({ status }: { status: BackupStatus }) {
   if (status.pending) return <State tone="plan">A job is requested</State>;
   if (status.removed) return <span class="dim">The grain was removed</span>;
   if (status.onDiskOf) return <State tone="warn">On the same disk as node {status.onDiskOf}</State>;
+  if (status.lastGood && status.lacks?.length) return <State tone="warn">No backup of {status.lacks.join(', ')}</State>;
+  if (status.lastTest && status.untested?.length) {
+    return <State tone="dim">Not tested: {status.untested.join(', ')}</State>;
+  }
   return status.lastTest
     ? <State tone="ok">Restore tested {ago(status.lastTest.at)}</State>
     : <State tone="dim">Not tested</State>;

@@ -22,10 +22,11 @@ function placeOf({ spec: { restic, zfs, removable } }: Target): string {
   return `Removable disks: ${removable?.disks.map((it) => it.name).join(', ') ?? ''}`;
 }
 
-/** Adds new targets to all policies, as `scrapctl target create` does. A text with a policy stays as it is. */
+/** Adds new targets to policies, as `scrapctl target create` does. A text with a policy stays as it is. */
 async function withPolicies(text: string): Promise<string> {
   const manifests = (await body(api.POST('/v1/apply/prepare', { body: { text } }))).manifests as Target[];
-  const names = manifests.filter((it) => it.kind === 'BackupTarget' && !it.spec.readOnly).map((it) => it.metadata.name);
+  const names = manifests.filter((it) => it.kind === 'BackupTarget' && !it.spec.readOnly && !it.spec.optIn)
+    .map((it) => it.metadata.name);
   if (names.length === 0 || manifests.some((it) => it.kind === 'Policy')) return text;
   return [`${text.trimEnd()}\n`, ...(await policiesWith(names)).map(manifestOf)].join('---\n');
 }

@@ -1,7 +1,7 @@
 // The answers at the top of the page of a grain.
 import { may } from '../api/roles';
 import type { Failure, Grain, Schemas } from '../api/types';
-import { backupProblem, newestProof, onlyOnDiskOf } from '../backups/status';
+import { backupProblem, lackingData, newestProof, onlyOnDiskOf } from '../backups/status';
 import { isLive } from '../live/connection';
 import type { Reading } from '../live/resource';
 import { backIn, failureId, OUTCOMES } from '../overview/failures';
@@ -72,18 +72,20 @@ function backupAnswer({ status }: Grain): Answer {
   if (problem) return { label, tone: 'warn', title: capital(problem.word), detail: <Sentence text={problem.why} /> };
   const node = onlyOnDiskOf(statuses);
   if (node) return { label, tone: 'warn', title: 'Not proven', detail: `It is on the same disk as node ${node}` };
+  const lacking = lackingData(statuses);
+  if (lacking) return { label, tone: 'warn', title: 'Partial', detail: `There is no backup of ${lacking}` };
   if (proof) {
     const detail = `The restore took ${span(proof.durationMs)}${proof.started ? '' : '; the copy was not started'}`;
     return { label, tone: 'ok', title: `Proven ${ago(proof.at)}`, detail };
   }
   if (statuses.some((it) => it.lastGood)) {
-    return { label, tone: 'dim', title: 'Not proven', detail: 'No restore was tested yet' };
+    return { label, tone: 'dim', title: 'Not proven', detail: 'Not all data has passed a restore test yet' };
   }
   return {
     label,
     tone: 'dim',
     title: 'None',
-    detail: statuses.length > 0 ? 'The first one is due' : 'Its policy makes no backups',
+    detail: statuses.length > 0 ? 'The first one is due' : 'It has no backup target',
   };
 }
 

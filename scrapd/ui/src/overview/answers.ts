@@ -1,7 +1,7 @@
 // The four answers of the overview.
 import { may } from '../api/roles';
 import type { Failure, Grain, Schemas, Stored } from '../api/types';
-import { backupProblem, needsAttention, newestProof, onlyOnDiskOf } from '../backups/status';
+import { backupProblem, lackingData, needsAttention, newestProof, onlyOnDiskOf } from '../backups/status';
 import { budgetShare, budgetTone, isVolume } from '../grains/status';
 import { isLive } from '../live/connection';
 import { nodes, volumes, zoneOf } from '../live/lists';
@@ -81,6 +81,8 @@ function backupAnswer(all: Stored[]): Answer {
   }
   const node = all.map((it) => onlyOnDiskOf(statusesOf(it))).find(Boolean);
   if (node) return { ...answer, tone: 'warn', title, detail: `Backups are on the same disk as node ${node}` };
+  const lacking = all.map((it) => lackingData(statusesOf(it))).find(Boolean);
+  if (lacking) return { ...answer, tone: 'warn', title, detail: `There is no backup of ${lacking}` };
   if (proven < all.length) return { ...answer, tone: 'dim', title, detail: 'The others have had no restore test yet' };
   return { ...answer, tone: 'ok', title, detail: 'Each has passed a restore test' };
 }

@@ -18,12 +18,10 @@ const apiVersion = 'scrap/v1';
 /** Returns the objects that a new proxy needs and the cluster lacks. */
 async function prerequisites(range?: string): Promise<Schemas['AnyManifest'][]> {
   const policies = await body(api.GET('/v1/policies'));
-  const policy = (name: string) => policies.find((it) => it.metadata.name === name)?.spec;
   const missing: Schemas['AnyManifest'][] = [];
   if (range) missing.push({ apiVersion, kind: 'Network', metadata: { name: NEW_NETWORK }, spec: { v4: range } });
-  if (!policy(PROXY)) {
-    const spec = newPolicy(policy('standard')?.backup);
-    missing.push({ apiVersion, kind: 'Policy', metadata: { name: PROXY }, spec });
+  if (!policies.some((it) => it.metadata.name === PROXY)) {
+    missing.push({ apiVersion, kind: 'Policy', metadata: { name: PROXY }, spec: newPolicy() });
   }
   return missing;
 }

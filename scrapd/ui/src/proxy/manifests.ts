@@ -24,11 +24,10 @@ export interface Choices {
 }
 
 /** It fails over at once, because all names are down meanwhile, and lost certificates can be ordered again. */
-export function newPolicy(backup?: Schemas['BackupPolicy'] | null): Schemas['Policy'] {
+export function newPolicy(): Schemas['Policy'] {
   return {
     replicate: { every: '5s', copies: 2, spread: 'zone', alertAfter: '2m' },
     failover: { mode: 'auto', after: '0s', maxDataLoss: '30d' },
-    backup,
   };
 }
 

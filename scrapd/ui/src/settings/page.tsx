@@ -5,7 +5,7 @@ import { isMember, may } from '../api/roles';
 import { readSession, session, signOut } from '../api/session';
 import type { Schemas } from '../api/types';
 import { info } from '../live/connection';
-import { networks, policies, templates, targets } from '../live/lists';
+import { networks, policies, templates } from '../live/lists';
 import { useResource } from '../live/resource';
 import { useAttempt } from '../parts/attempt';
 import { ActionButton } from '../parts/dialog';
@@ -59,13 +59,15 @@ function Policies() {
     it?.copies ? `${it.copies}, ${it.mode === 'sync' ? 'synchronous' : `every ${it.every ?? ''}`}` : 'none';
   const failover = ({ spec: { failover: it } }: Policy) =>
     it?.mode === 'auto' ? `after ${it.after ?? ''}, with a loss up to ${it.maxDataLoss ?? ''}` : 'manual';
-  const names = useResource(targets).data?.map((it) => it.metadata.name) ?? [];
-  const example = { ...EXAMPLE_POLICY, backup: names.length > 0 ? { targets: names } : undefined };
+  const backups = ({ metadata: { name }, spec: { backup } }: Policy) => {
+    if (backup?.targets) return backup.targets.join(', ') || 'none';
+    return backup || name === 'standard' ? 'all targets' : 'by default';
+  };
   return (
-    <Objects kind="policy" from={useResource(policies)} example={example} columns={[
+    <Objects kind="policy" from={useResource(policies)} example={EXAMPLE_POLICY} columns={[
       { head: 'Copies', class: 'text', cell: copies },
       { head: 'Failover', class: 'wide', cell: failover },
-      { head: 'Backups to', class: 'wide text', cell: ({ spec }) => spec.backup?.targets.join(', ') ?? 'none' },
+      { head: 'Backups to', class: 'wide text', cell: backups },
       { head: 'Downtime budget', class: 'wide', cell: ({ spec }) => spec.availability?.downtime ?? 'none' },
     ]} />
   );

@@ -25,11 +25,11 @@ async fn grains_with_one_name_keep_their_own_backups() -> anyhow::Result<()> {
     assert!(copy.arg("-a").arg(&repository).arg(&larger).status().await?.success());
     let target = directory(&larger);
     let second = format!(
-        "{{apiVersion: scrap/v1, kind: BackupTarget, metadata: {{name: larger}}, spec: {{{target}, verifyEvery: 0s}}}}"
+        "{{apiVersion: scrap/v1, kind: BackupTarget, metadata: {{name: larger}}, spec: {{{target}, verifyEvery: 0s, optIn: true}}}}"
     );
     cluster.api.apply(&second).await?;
     ctl(&cluster, "target wait larger").await?;
-    cluster.api.apply(&policy(0)).await?;
+    cluster.api.apply(&(policy(0) + "  backup: {targets: []}\n")).await?;
     ctl(&cluster, "target rm disk").await?;
     ctl(&cluster, "target wait larger").await?;
     assert_eq!(page(&cluster, "web --removed").await?, "trial");

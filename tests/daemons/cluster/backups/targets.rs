@@ -107,7 +107,7 @@ async fn target_on_the_disk_of_its_node_or_without_a_policy_has_a_warning() -> a
     apply_target(&cluster, &spec, "").await?;
     assert!(!ctl(&cluster, "target wait disk").await?.contains(OWN_DISK));
     let spare = format!(
-        "{{apiVersion: scrap/v1, kind: BackupTarget, metadata: {{name: disk2}}, spec: {{{}}}}}",
+        "{{apiVersion: scrap/v1, kind: BackupTarget, metadata: {{name: disk2}}, spec: {{{}, optIn: true}}}}",
         spec.replace("/r'", "/spare'")
     );
     cluster.api.apply(&spare).await?;

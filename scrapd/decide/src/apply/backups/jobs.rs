@@ -11,9 +11,11 @@ use scrap_schema::unit::Span;
 use super::failures::{READ_RETRY, RETRY, count_failure};
 use super::{maintenance, restores, verification};
 use crate::apply::change::{EventSubject, StateChange};
-use crate::state::cluster::{Job, Outcome, Series, Task};
+use crate::state::cluster::{Cluster, DaemonVersion, Grain, Job, Outcome, Series, Task};
 use crate::state::refusal::Refusal;
-use crate::state::rules::{describe_grain, grain_of_series, series_id};
+use crate::state::rules::{
+    backup_targets, data_without_backup, describe_grain, grain_of_series, series_id,
+};
 
 fn worker(change: &StateChange<'_>, node: NodeId) -> Result<Option<(NodeId, BootId)>, Refusal> {
     let boot = change.node(node)?.boot;
@@ -220,8 +222,8 @@ fn record_backup(
     (grain, node): (GrainId, NodeId),
     backup: &Backup,
 ) {
-    let Some(record) = change.cluster.grains.get(&grain).map(describe_grain) else { return };
-    let mut message = format!("grain {} is backed up to target {name}", record.definition.name);
+    let Some(saved) = change.cluster.grains.get(&grain) else { return };
+    let (record, mut message) = (describe_grain(saved), saved_message(change.cluster, saved, name));
     // The clock may have been ahead for an earlier backup, or may be behind now.
     let of_grain = change.cluster.series.values().filter(|it| it.record.id == record.id);
     let last = of_grain.flat_map(|series| &series.record.backups).map(Backup::order).max();
@@ -240,6 +242,19 @@ fn record_backup(
     let severity = if backup.warning.is_some() { Severity::Warning } else { Severity::Info };
     let about = EventSubject::backups(name, Some(grain));
     change.emit_event(EventCode::BackupSucceeded, severity, about, message);
+}
+
+/// Describes a new backup. The volumes of its grain have events of their own, unless they have no target.
+fn saved_message(cluster: &Cluster, grain: &Grain, target: &Name) -> String {
+    let lacks = data_without_backup(cluster, grain, |it| !backup_targets(cluster, it).is_empty());
+    let name = &grain.name;
+    match lacks.is_empty() || !cluster.all_run(DaemonVersion::V0_1_8) {
+        true => format!("grain {name} is backed up to target {target}"),
+        false => format!(
+            "grain {name} has a new backup on target {target}, without {}",
+            lacks.join(", ")
+        ),
+    }
 }
 
 fn record_test(

@@ -57,7 +57,12 @@ pub(super) fn begin(
         }
         None => {
             require_restorable(change, grain, &source, &record)?;
-            operations::start(change, operation, &Work::Restore { grain, snapshot: backup }, None)?;
+            operations::start(
+                change,
+                operation,
+                &Work::Restore { grain, snapshot: backup, is_undo: false },
+                None,
+            )?;
         }
     }
     // A prune moves the data that the restore reads. It is repeated later.

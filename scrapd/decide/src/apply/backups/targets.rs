@@ -165,7 +165,7 @@ pub(super) fn delete(
     let target = change.target(name)?;
     unchanged_since("target", name, target.modified, if_index)?;
     let policy = change.cluster.policies.iter().find(|(_, state)| {
-        state.policy.backup.as_ref().is_some_and(|backup| backup.targets.contains(name))
+        state.policy.backup.iter().flat_map(|it| &it.targets).any(|named| named.contains(name))
     });
     let mut grains = change.cluster.grains.values();
     let restored = grains.find(|grain| awaited_backup(grain).is_some_and(|it| it.target == *name));

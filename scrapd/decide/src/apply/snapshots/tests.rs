@@ -37,7 +37,7 @@ fn removed_snapshot_cannot_be_used() {
     let mut world = TestCluster::web(&[2]);
     take_snapshot(&mut world);
     world.apply_ok(remove(104));
-    let work = Work::Restore { grain: WEB, snapshot: Guid(104) };
+    let work = Work::Restore { grain: WEB, snapshot: Guid(104), is_undo: false };
     let operation = OperationId(77);
     let refusal =
         world.apply_refused(Command::StartOperation { operation, work, definition: None });
@@ -49,7 +49,7 @@ fn no_snapshot_is_removed_while_its_grain_is_restored_or_in_the_trash() {
     let mut world = TestCluster::web(&[2]);
     take_snapshot(&mut world);
     let mut restored = world.clone();
-    restored.begin(Work::Restore { grain: WEB, snapshot: Guid(104) });
+    restored.begin(Work::Restore { grain: WEB, snapshot: Guid(104), is_undo: false });
     restored.apply_refused(remove(104));
     let keep_until = world.now.wall;
     world.apply_ok(Command::TrashGrain { grain: WEB, if_index: None, keep_until });

@@ -116,7 +116,7 @@ fn requested_failover_ends_the_operation_of_the_lost_owner() {
         Work::Restart { grain: WEB },
         Work::Stop { grain: WEB },
         Work::Snapshot { grain: WEB, name: "before".parse().unwrap() },
-        Work::Restore { grain: WEB, snapshot: guid },
+        Work::Restore { grain: WEB, snapshot: guid, is_undo: false },
         Work::Migrate { grain: WEB, to: None },
     ];
     let failover = Work::Failover { grain: WEB, to: None, accept_loss: None, owner_is_off: true };
@@ -146,7 +146,7 @@ fn operations_of_the_owner_are_refused_while_it_is_offline() {
     let works = [
         Work::Restart { grain: WEB },
         Work::Snapshot { grain: WEB, name: "before".parse().unwrap() },
-        Work::Restore { grain: WEB, snapshot: guid },
+        Work::Restore { grain: WEB, snapshot: guid, is_undo: false },
         Work::Migrate { grain: WEB, to: None },
     ];
     for work in works {

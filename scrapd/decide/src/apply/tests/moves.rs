@@ -125,7 +125,7 @@ fn failover_ends_running_migration_or_restore() {
     let guid = snapshot("1.1").guid;
     let message = message.replace("n2", "n1");
     let works = [
-        Work::Restore { grain: WEB, snapshot: guid },
+        Work::Restore { grain: WEB, snapshot: guid, is_undo: false },
         Work::Snapshot { grain: WEB, name: "before".parse().unwrap() },
     ];
     for work in works {

@@ -58,8 +58,11 @@ fn work() -> impl Strategy<Value = Work> {
         }),
         node().prop_map(|node| Work::Drain { node }),
         (grain(), name()).prop_map(|(grain, name)| Work::Snapshot { grain, name }),
-        (grain(), frozen())
-            .prop_map(|(grain, frozen)| Work::Restore { grain, snapshot: frozen.guid }),
+        (grain(), frozen()).prop_map(|(grain, frozen)| Work::Restore {
+            grain,
+            snapshot: frozen.guid,
+            is_undo: false
+        }),
         (grain(), grain()).prop_map(|(from, grain)| Work::Clone {
             from,
             snapshot: None,

@@ -1,5 +1,7 @@
 //! Tests of updates, and of the architectures of applications. The simulator adds failures at all steps.
 
+mod access;
+
 use scrap_schema::backup::Backup;
 use scrap_schema::command::{AssignCause, Command};
 use scrap_schema::id::NodeId;
@@ -259,7 +261,7 @@ fn backup_gets_the_variables_of_its_time() {
             (Period::default(), (Epoch(0), 0), Timestamp(backup.time.0 + age));
         grain.app.earlier.push(EarlierPeriod { version, period, until, ended });
     }
-    let operation = world.begin(Work::Restore { grain: WEB, snapshot: backup.id });
+    let operation = world.begin(Work::Restore { grain: WEB, snapshot: backup.id, is_undo: false });
     let source = BackupSource { operation, target: "box".parse().unwrap(), backup };
     world.cluster.grains.get_mut(&WEB).unwrap().backups.source = Some(source);
     let before = snapshot("1.9");
@@ -271,4 +273,27 @@ fn backup_gets_the_variables_of_its_time() {
         restored: None,
     });
     assert_eq!(world.grain_state(WEB).spec.app().unwrap().services["web"].env["COLOR"], "red");
+}
+
+#[test]
+fn error_of_a_nightly_update_lasts_until_its_service_gets_another_image() {
+    let mut world = cluster();
+    let errors = |world: &TestCluster| {
+        Vec::from_iter(world.grain_state(WEB).app.update_errors.values().cloned())
+    };
+    world.apply_ok(step(UpdateStep::Checked {
+        errors: [("web".to_owned(), "no tag".to_owned())].into(),
+    }));
+    assert_eq!(errors(&world), ["no tag"]);
+
+    let mut nightly = request(&world, 1);
+    let Command::UpdateGrain { spec, .. } = &mut nightly else { unreachable!() };
+    spec.app_mut().unwrap().services.get_mut("web").unwrap().digest = Some("new".to_owned());
+    world.apply_ok(nightly);
+    let operation = world.grain_state(WEB).operation.unwrap();
+    world.apply_ok(step(UpdateStep::Abort { operation, why: "another major version".to_owned() }));
+    assert_eq!(errors(&world), ["another major version"]);
+
+    begin_trial(&mut world, 2);
+    assert_eq!(errors(&world), [""; 0]);
 }

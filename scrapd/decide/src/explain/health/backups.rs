@@ -12,7 +12,10 @@ use super::input::ViewInput;
 use super::text::{about_cluster, names, subjects};
 use crate::leader::backup::{next_job, next_slot};
 use crate::state::cluster::{Cluster, Grain, Job, Series, TargetState, Task};
-use crate::state::rules::{backup_policy, grain_of_series, origin, policy_for, series_id};
+use crate::state::rules::{
+    backup_settings, backup_targets, data_without_backup, grain_of_series, origin, policy_for,
+    series_id, targets_of, volumes_with_data,
+};
 
 /// Lower limits for the default age from which on a backup is too old: for all targets, and for removable disks.
 const ALERT_AFTER_MIN: (Span, Span) = (Span::from_secs(3600), Span::from_secs(14 * 24 * 3600));
@@ -23,14 +26,34 @@ fn backup_alert_after(policy: &BackupPolicy, target: &TargetState) -> Span {
     policy.alert_after.unwrap_or(Span::from_ms(policy.every.ms().saturating_mul(2)).max(least))
 }
 
-/// Returns the state of one series. At least one of the grain and the series exists.
+/// Returns the state of one series, with the other data of its grain.
 fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatus> {
+    let (cluster, mut status) = (input.cluster, own_status(input, name, id)?);
+    let Some(grain) = grain_of_series(cluster, id) else { return Some(status) };
+    let sound_backups = |volume: &Grain| {
+        let id = series_id(volume);
+        let all = cluster.targets.keys().filter_map(move |target| own_status(input, target, id));
+        all.filter(|it| {
+            let is_current = it.last_good.is_some() && it.next.is_some() && !it.overdue;
+            let has_problem = it.failure.is_some() || it.warning.is_some() || it.damage.is_some();
+            is_current && !has_problem && (it.on_disk_of.is_none() || it.target == *name)
+        })
+    };
+    let is_tested = |it: BackupStatus| it.last_test.is_some() && it.test_failure.is_none();
+    let untested = volumes_with_data(cluster, grain).filter(|it| !sound_backups(it).any(is_tested));
+    status.untested = untested.map(|it| it.name.clone()).collect();
+    status.lacks = data_without_backup(cluster, grain, |it| sound_backups(it).next().is_some());
+    Some(status)
+}
+
+/// Returns the state of one series. At least one of the grain and the series exists.
+fn own_status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatus> {
     let (cluster, now) = (input.cluster, input.now.wall);
     let (target, grain) = (cluster.targets.get(name)?, grain_of_series(cluster, id));
     let series = cluster.series.get(&(name.clone(), id)).map(AsRef::as_ref);
     let policy = grain.and_then(|grain| policy_for(cluster, grain, name));
     let last_good = series.and_then(Series::last_good).map(|backup| backup.time);
-    // No job corrects the problems of a series that no policy names.
+    // No job corrects the problems of a series that no policy uses.
     let active = series.filter(|_| policy.is_some());
     let is_rehearsal = origin(cluster).is_some_and(|it| it.relation == Relation::Rehearsal);
     let expects_backups = !is_rehearsal && target.spec.password.is_none();
@@ -54,6 +77,8 @@ fn status(input: &ViewInput<'_>, name: &Name, id: GrainId) -> Option<BackupStatu
         damage: target.verifications.iter().find_map(|it| it.damage.clone()),
         read_only: target.spec.read_only,
         on_disk_of: node_with_target(cluster, target).cloned(),
+        lacks: Vec::new(),
+        untested: Vec::new(),
     })
 }
 
@@ -63,8 +88,9 @@ fn node_with_target<'a>(cluster: &'a Cluster, target: &TargetState) -> Option<&'
 }
 
 pub(super) fn is_in_a_policy(cluster: &Cluster, target: &Name) -> bool {
-    let mut policies = cluster.policies.values().filter_map(|it| it.policy.backup.as_ref());
-    policies.any(|it| it.targets.contains(target))
+    let mut policies =
+        cluster.policies.values().filter_map(|it| backup_settings(cluster, &it.policy));
+    policies.any(|it| targets_of(cluster, it).contains(&target))
 }
 
 /// Describes why a target protects less than it seems to.
@@ -110,7 +136,7 @@ pub fn backup_series(input: &ViewInput<'_>) -> Vec<BackupSeriesView> {
     let cluster = input.cluster;
     let mut keys: std::collections::BTreeSet<_> = cluster.series.keys().cloned().collect();
     for grain in cluster.grains.values() {
-        let targets = backup_policy(cluster, grain).into_iter().flat_map(|it| &it.targets);
+        let targets = backup_targets(cluster, grain).into_iter();
         keys.extend(targets.map(|target| (target.clone(), series_id(grain))));
     }
     let view = |key: &(Name, GrainId)| {

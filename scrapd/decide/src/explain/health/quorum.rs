@@ -37,6 +37,7 @@ pub fn notices(input: &ViewInput<'_>) -> Vec<Finding> {
         child_datasets::notices(input),
         super::backups::notices(input),
         super::protection::notices(input.cluster),
+        super::updates::notices(input.cluster),
         super::notifiers::notices(input),
         super::routes::notices(input),
         super::git::notices(input),

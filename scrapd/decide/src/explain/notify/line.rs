@@ -22,6 +22,9 @@ const OUTAGES: [FindingCode; 8] = [
     FindingCode::RestoreRunning,
 ];
 
+/// Longest time between the failovers of two members of a group.
+const GROUP_FAILOVER: Span = Span::from_secs(60);
+
 /// One statement of a message.
 pub(super) struct Line {
     pub(super) severity: Severity,
@@ -139,7 +142,13 @@ impl Line {
         let is_good_news = has_worked && left.is_none();
         self.severity = if is_good_news { Severity::Info } else { Severity::Warning };
         (self.rank, self.hint) = (Severity::Warning, self.hint.take().filter(|_| !is_good_news));
-        let lost = match &event.values.loss {
+        // Its volumes have left the same node with it.
+        let volumes =
+            input.cluster.volumes_of(&grain.spec).filter_map(|it| it.last_failover.as_ref());
+        let of_volumes = volumes.filter(|it| event.at.since(it.at) <= GROUP_FAILOVER);
+        let losses = of_volumes.filter_map(|it| it.loss.as_ref()).chain(&event.values.loss);
+        let lost = match losses.max_by_key(|it| (!it.keeps_acknowledged, it.window_ms)) {
+            None if left.is_some() => "Its copy was up to date.".to_owned(),
             None => "Nothing was lost.".to_owned(),
             Some(loss) if loss.keeps_acknowledged => "No acknowledged write was lost.".to_owned(),
             Some(loss) => {

@@ -195,7 +195,8 @@ fn output_of_a_program_is_a_detail_and_keeps_its_hint() {
 fn each_reported_problem_has_a_title() {
     let not_sent = [FindingCode::AwaitingReports, FindingCode::GitUndone];
     for (code, severity, ..) in FindingCode::TABLE {
-        let is_sent = *severity > Severity::Info && !not_sent.contains(code);
+        let is_sent =
+            *severity > Severity::Info && !not_sent.contains(code) || SENT_NOTICES.contains(code);
         assert!(!is_sent || titles::of(code).is_some(), "{code}");
     }
 }

@@ -73,6 +73,8 @@ pub(super) fn of(code: &FindingCode) -> Option<&'static str> {
         Code::TargetDamaged => "backups are damaged",
         Code::TargetNotAppendOnly => "nodes can delete backups",
         Code::BackupsStopped => "no target accepts new backups",
+        Code::NoBackups => "no backups are made",
+        Code::UpdatesFailing => "nightly updates fail",
         Code::NotifierFailing => "messages are not delivered",
         _ => return None,
     })

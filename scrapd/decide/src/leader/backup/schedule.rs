@@ -70,7 +70,7 @@ fn restore_sources(cluster: &Cluster) -> Vec<&Name> {
         .collect()
 }
 
-/// Returns the grains whose policies name a target.
+/// Returns the grains whose policies use a target.
 fn scheduled<'a>(
     cluster: &'a Cluster,
     name: &'a Name,
@@ -86,6 +86,11 @@ fn scheduled<'a>(
 /// Returns the job that should begin on a target without one. Restores come before all work that no operator waits for.
 pub(crate) fn next_job(cluster: &Cluster, name: &Name, now: Timestamp) -> Option<NewJob> {
     let target = cluster.targets.get(name).filter(|target| !target.lacks_disk())?;
+    if target.awaits_creation()
+        && let Some(job) = maintenance(cluster, name, target, now)
+    {
+        return Some(job);
+    }
     let (scheduled, sources) = (scheduled(cluster, name, now), restore_sources(cluster));
     let is_free = !sources.contains(&name);
     // A grain that has failed comes after the others, so that its attempts cannot delay them.
@@ -122,7 +127,7 @@ fn may_retry(failure: Option<&BackupFailure>, now: Timestamp) -> bool {
     failure.is_none_or(|failure| failure.retry_at <= now || failure.retry_at > now + PAUSE_MAX)
 }
 
-/// A grain whose policy names a target.
+/// A grain whose policy uses a target.
 struct Scheduled<'a> {
     cluster: &'a Cluster,
     target: &'a TargetState,
@@ -218,7 +223,8 @@ fn maintenance(
             && grain.operation.is_some()
             && awaited_backup(grain).is_some_and(|source| source.target == *name)
     };
-    let is_due = target.needs_maintenance && may_retry(target.failure.as_ref(), now);
+    let is_due = (target.needs_maintenance || target.awaits_creation())
+        && may_retry(target.failure.as_ref(), now);
     if !is_due || cluster.grains.values().any(is_restoring) {
         return None;
     }

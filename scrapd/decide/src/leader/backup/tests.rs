@@ -1,6 +1,7 @@
 //! Table tests of backups. The test performs the jobs of the nodes, and the leader's plan decides about everything else.
 
 mod catalog;
+mod defaults;
 mod jobs;
 mod restores;
 mod retention;
@@ -75,6 +76,7 @@ impl World {
         let mut world =
             Self { test, stored: BTreeMap::new(), error: None, warning: None, damage: None };
         world.put_target(target);
+        world.test.cluster.targets.values_mut().for_each(|it| it.initialized = true);
         let mut policy = world.test.cluster.policies[&name("prompt")].policy.clone();
         policy.backup = Some(backup);
         world.test.apply_ok(Command::PutPolicy { name: name("prompt"), if_index: None, policy });

@@ -355,9 +355,6 @@ fn snapshot_of_an_interrupted_backup_is_held_while_the_backup_is_repeated() {
     let [target, name]: [Name; 2] = ["nas", "prompt"].map(|name| name.parse().unwrap());
     let spec = serde_json::from_str(r#"{"zfs": {"host": "nas", "dataset": "tank/b"}}"#).unwrap();
     world.apply_ok(BackupCommand::PutTarget { name: target.clone(), if_index: None, spec }.into());
-    let plain = world.cluster.policies[&name].policy.clone();
-    let policy = Policy { backup: Some(BackupPolicy::to(vec![target.clone()])), ..plain.clone() };
-    world.apply_ok(Command::PutPolicy { name: name.clone(), if_index: None, policy });
     assert_eq!(hold_actions(&world, 1, &owner), ["release resume.7 of web"]);
 
     let job = NewJob::Backup { grain: WEB };
@@ -368,6 +365,8 @@ fn snapshot_of_an_interrupted_backup_is_held_while_the_backup_is_repeated() {
     world.apply_ok(BackupCommand::EndJob { target, job, error }.into());
     assert!(hold_actions(&world, 1, &owner).is_empty());
 
-    world.apply_ok(Command::PutPolicy { name, if_index: None, policy: plain });
+    let backup = Some(BackupPolicy { targets: Some(Vec::new()), ..BackupPolicy::DEFAULT });
+    let policy = Policy { backup, ..world.cluster.policies[&name].policy.clone() };
+    world.apply_ok(Command::PutPolicy { name, if_index: None, policy });
     assert_eq!(hold_actions(&world, 1, &owner), ["release resume.7 of web"]);
 }

@@ -3,7 +3,7 @@
 //! A restore changes the files and keeps the snapshots, and a failover begins a new epoch. So the marks of all
 //! snapshots only grow, and each version has written those of one or more periods.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use scrap_schema::id::{Epoch, NodeId, OperationId};
 use scrap_schema::snapshot::{Guid, Snapshot, SnapshotName};
@@ -43,6 +43,13 @@ pub struct AppState {
     /// Whether its volumes contain data of PostgreSQL. `None`: they were not checked since they were last replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_postgres: Option<bool>,
+    /// The version with the access that a user has last granted, if a restore or an edit has followed the last update.
+    /// No restore exceeds it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub granted: Option<Version>,
+    /// The services whose nightly update fails, with the reasons.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub update_errors: BTreeMap<String, String>,
 }
 
 /// An update whose version has not started yet.

@@ -3,7 +3,7 @@
 use scrap_schema::id::NodeId;
 use scrap_schema::snapshot::{Snapshot, SnapshotName};
 use scrap_schema::spec::GrainSpec;
-use scrap_schema::spec::app::Version;
+use scrap_schema::spec::app::{Version, Withheld};
 
 use super::app::{EarlierPeriod, Mark, mark_of};
 use super::grain::Grain;
@@ -31,9 +31,40 @@ impl Grain {
         self.spec_at(self.mark_on(orphan.key.node, &orphan.head.name, orphan.shared_until))
     }
 
+    /// Returns the version that the restore of a snapshot selects, unless that is the present one.
+    #[must_use]
+    pub fn restored_version(
+        &self,
+        snapshot: &SnapshotName,
+        is_undo: bool,
+    ) -> Option<(Version, Withheld)> {
+        Some(self.permitted(&self.app.earlier_period(mark_of(snapshot))?.version, is_undo))
+    }
+
+    /// Returns whether a snapshot has the last state before the present version, so that its restore undoes one change.
+    #[must_use]
+    pub fn precedes_version(&self, snapshot: &SnapshotName) -> bool {
+        self.spec.app().is_some() && mark_of(snapshot) == self.app.present.after
+    }
+
+    /// Returns an earlier version without the access that was removed since. The undo of a change also returns what
+    /// this change has removed, unless a restore or an edit has followed it.
+    pub(crate) fn permitted(&self, version: &Version, is_undo: bool) -> (Version, Withheld) {
+        match &self.app.granted {
+            None if is_undo => version.without_removed_volumes(&self.spec),
+            None => version.within(&self.spec),
+            Some(granted) => version.within(&granted.applied_to(self.spec.clone())),
+        }
+    }
+
+    /// Returns the spec with an earlier version, and without the access that was removed since.
+    pub(crate) fn spec_with(&self, version: &Version) -> GrainSpec {
+        self.permitted(version, false).0.applied_to(self.spec.clone())
+    }
+
     fn spec_at(&self, mark: Mark) -> GrainSpec {
         match self.app.earlier_period(mark) {
-            Some(earlier) => earlier.version.applied_to(self.spec.clone()),
+            Some(earlier) => self.spec_with(&earlier.version),
             None => self.spec.clone(),
         }
     }

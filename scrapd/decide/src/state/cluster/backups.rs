@@ -63,6 +63,14 @@ impl TargetState {
         self.spec.permits_deletion() && self.damage().is_none()
     }
 
+    /// Returns whether it is a repository that all nodes can reach, and that has to be created. Only the maintenance
+    /// does this, because two nodes at once would leave a key that does not fit the repository.
+    #[must_use]
+    pub fn awaits_creation(&self) -> bool {
+        let spec = &self.spec;
+        !self.initialized && spec.restic.is_some() && spec.node.is_none() && !spec.read_only
+    }
+
     /// Returns the name of the removable disk that is plugged in.
     #[must_use]
     pub fn disk_name(&self) -> Option<&Name> {

@@ -2,10 +2,11 @@
 
 use scrap_schema::backup::{Backup, Origin, Relation};
 use scrap_schema::command::{GrainDefinition, SeriesRecord};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::app::MountKind;
-use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec, Workload};
+use scrap_schema::spec::app::{MountKind, Version};
+use scrap_schema::spec::{BackupPolicy, GrainNetwork, GrainSpec, Policy, Workload};
 
 use crate::state::cluster::{BackupSource, Cluster, Grain, Series, Stage, TargetState};
 
@@ -42,20 +43,81 @@ pub fn grain_of_series(cluster: &Cluster, series: GrainId) -> Option<&Grain> {
     cluster.grains.get(&series).or_else(continues)
 }
 
-/// Returns the backup settings of a grain. Grains in the trash and copies for restore tests have none.
+/// Returns the backup settings that apply under a policy.
 #[must_use]
-pub fn backup_policy<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a BackupPolicy> {
-    let policy = cluster.policies.get(&grain.spec.policy)?.policy.backup.as_ref();
+pub fn backup_settings<'a>(cluster: &'a Cluster, policy: &'a Policy) -> Option<&'a BackupPolicy> {
+    if policy.backup.is_some() || !cluster.all_run(Feature::DefaultBackups.since()) {
+        return policy.backup.as_ref();
+    }
+    let standard = cluster.policies.get(&Policy::standard_name());
+    Some(policy.effective_backup(standard.map(|it| &it.policy)))
+}
+
+/// Returns the backup settings of a grain. Grains in the trash and copies for restore tests have none.
+pub(crate) fn backup_policy<'a>(cluster: &'a Cluster, grain: &Grain) -> Option<&'a BackupPolicy> {
+    let policy = backup_settings(cluster, &cluster.policies.get(&grain.spec.policy)?.policy);
     policy.filter(|_| grain.trashed_until.is_none() && !grain.backups.is_test)
 }
 
-/// Returns the backup settings of a grain if they name this target.
+/// Returns the targets that get backups under these settings.
+pub(crate) fn targets_of<'a>(cluster: &'a Cluster, policy: &'a BackupPolicy) -> Vec<&'a Name> {
+    policy.targets_among(cluster.targets.iter().map(|(name, target)| (name, &target.spec)))
+}
+
+/// Returns the targets of a grain.
+#[must_use]
+pub fn backup_targets<'a>(cluster: &'a Cluster, grain: &Grain) -> Vec<&'a Name> {
+    if cluster.targets.is_empty() {
+        return Vec::new();
+    }
+    backup_policy(cluster, grain).map(|policy| targets_of(cluster, policy)).unwrap_or_default()
+}
+
+/// Returns the backup settings of a grain if they use this target.
 pub(crate) fn policy_for<'a>(
     cluster: &'a Cluster,
     grain: &Grain,
     target: &Name,
 ) -> Option<&'a BackupPolicy> {
-    backup_policy(cluster, grain).filter(|policy| policy.targets.contains(target))
+    backup_policy(cluster, grain).filter(|policy| targets_of(cluster, policy).contains(&target))
+}
+
+/// Returns the volumes that have data of a grain, and backups of their own.
+pub(crate) fn volumes_with_data<'a>(
+    cluster: &'a Cluster,
+    grain: &'a Grain,
+) -> impl Iterator<Item = &'a Grain> {
+    cluster.volumes_of(&grain.spec).chain(cluster.children_of(grain))
+}
+
+/// Describes the data of a grain that no backup contains. `has_backup` decides about its volumes.
+pub(crate) fn data_without_backup(
+    cluster: &Cluster,
+    grain: &Grain,
+    has_backup: impl Fn(&Grain) -> bool,
+) -> Vec<String> {
+    let volumes = volumes_with_data(cluster, grain).filter(|it| !has_backup(it)).map(Grain::title);
+    let directories = grain.program().volumes.iter().filter_map(|it| it.directory.as_ref());
+    let parents = volumes_with_data(cluster, grain).chain([grain]);
+    let datasets = parents.filter(|it| !it.child_datasets.is_empty());
+    volumes
+        .chain(directories.map(|name| format!("directory {name}")))
+        .chain(datasets.map(|it| format!("child datasets of {}", it.name)))
+        .collect()
+}
+
+/// Returns the definition of a backup with the settings and the access that its grain has now.
+#[must_use]
+pub fn with_present_access(saved: &GrainDefinition, grain: &Grain) -> GrainDefinition {
+    let mut spec = match Version::of(&saved.spec) {
+        Some(version) => grain.spec_with(&version),
+        None => grain.spec.clone(),
+    };
+    if let Some((app, saved)) = spec.app_mut().zip(saved.spec.app()) {
+        app.architecture.clone_from(&saved.architecture);
+    }
+    spec.set_running(saved.spec.program().running);
+    GrainDefinition { labels: grain.labels.clone(), spec, ..saved.clone() }
 }
 
 /// Returns a series without backups that describes a grain as it is now.
@@ -87,7 +149,7 @@ pub fn node_of_target(cluster: &Cluster, target: &TargetState) -> Option<NodeId>
 
 /// Returns the nodes that need the data of a grain, because only they can reach one of its targets.
 pub(crate) fn backup_nodes(cluster: &Cluster, grain: &Grain) -> impl Iterator<Item = NodeId> {
-    let targets = backup_policy(cluster, grain).into_iter().flat_map(|policy| &policy.targets);
+    let targets = backup_targets(cluster, grain).into_iter();
     targets.filter_map(|name| node_of_target(cluster, cluster.targets.get(name)?))
 }
 

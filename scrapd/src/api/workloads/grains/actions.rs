@@ -1,5 +1,6 @@
 //! `/v1/grains/{name}/…`: operations on grains. Each endpoint starts an operation, or returns what it would do.
 
+use scrap_decide::apply::withheld_text;
 use scrap_decide::explain::health::{has_program_failed, unchanged_volumes, unrestored_children};
 use scrap_decide::explain::preview;
 use scrap_decide::leader::PlannerInput;
@@ -11,6 +12,7 @@ use scrap_schema::api::{
     SnapshotBody,
 };
 use scrap_schema::command::{Command, GrainDefinition};
+use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
@@ -237,11 +239,19 @@ pub(crate) async fn restore(api: Api, Named(name): Named, request: OperationRequ
     request.query(&["wait"])?;
     let body: RestoreBody = request.json()?;
     let grain = api.read(|cluster| find_grain(cluster, &name).cloned())?;
-    let work = |snapshot: &Snapshot| Work::Restore { grain: grain.id, snapshot: snapshot.guid };
+    // Only a client that could grant access again gets it back with an undo.
+    let may_grant = request.principal.role >= Some(Role::Operator)
+        && request.principal.grains.is_empty()
+        && api.read(|cluster| cluster.all_run(Feature::NarrowRestores.since()));
+    let is_undo = |snapshot: &Snapshot| may_grant && grain.precedes_version(&snapshot.name);
+    let work =
+        |it: &Snapshot| Work::Restore { grain: grain.id, snapshot: it.guid, is_undo: is_undo(it) };
     if body.dry_run {
         let snapshot = snapshots::find(&api, &grain, &body.snapshot).await?;
         require_known_version(&grain, &snapshot)?;
-        let preview = |input: PlannerInput<'_>| preview_restore(input.cluster, &grain, &snapshot);
+        let preview = |input: PlannerInput<'_>| {
+            preview_restore(input.cluster, &grain, &snapshot, is_undo(&snapshot))
+        };
         return dry_run(&api, &work(&snapshot), preview).await;
     }
     let snapshot = snapshots::reserve(&api, &grain, &body.snapshot).await?;
@@ -262,7 +272,7 @@ fn require_known_version(grain: &Grain, snapshot: &Snapshot) -> ApiResult<()> {
     )))
 }
 
-fn preview_restore(cluster: &Cluster, grain: &Grain, snapshot: &Snapshot) -> DryRun {
+fn preview_restore(cluster: &Cluster, grain: &Grain, snapshot: &Snapshot, is_undo: bool) -> DryRun {
     let name = &grain.name;
     let owner = grain.owner.map(|owner| cluster.node_name(owner)).unwrap_or_default();
     let mut steps = Vec::from_iter(interrupted_users(cluster, grain));
@@ -271,15 +281,19 @@ fn preview_restore(cluster: &Cluster, grain: &Grain, snapshot: &Snapshot) -> Dry
     }
     steps.push("keep its current data as a snapshot".to_owned());
     steps.push(format!("restore its data from snapshot {} of {}", snapshot.guid, snapshot.created));
-    let spec = grain.spec_for(&snapshot.name);
-    for (service, it) in
-        spec.app().into_iter().filter(|_| spec != grain.spec).flat_map(|app| &app.services)
-    {
+    let (version, withheld) = grain.restored_version(&snapshot.name, is_undo).unzip();
+    let version = version.filter(|it| !it.is_in(&grain.spec));
+    for (service, it) in version.iter().flat_map(|it| &it.services) {
         let digest: String = it.digest.iter().flat_map(|it| it.chars().skip(7).take(12)).collect();
         steps.push(format!(
             "give service {service} the variables and the image of that time: {} ({digest})",
             it.image
         ));
+    }
+    steps.extend(withheld.as_ref().and_then(withheld_text));
+    if let Some(version) = version.filter(|_| is_undo) {
+        let returned = Vec::from_iter(version.within(&grain.spec).1).join(", ");
+        steps.extend((!returned.is_empty()).then(|| format!("give it back {returned}")));
     }
     if grain.should_run() {
         steps.push(format!("start it again on node {owner}"));

@@ -171,8 +171,12 @@ impl Fixture {
         self.with_view_input(cluster_status)
     }
 
+    /// Leaves out that this cluster has no backups.
     pub(super) fn notices(&self) -> Vec<String> {
-        self.with_view_input(notices).into_iter().map(|it| it.message).collect()
+        let all = self.with_view_input(notices).into_iter();
+        all.filter(|it| it.code != scrap_schema::codes::FindingCode::NoBackups)
+            .map(|it| it.message)
+            .collect()
     }
 
     pub(super) fn reasons(&self) -> Vec<String> {
