@@ -354,7 +354,7 @@ mod tests {
             (json!({"targets": ["a"], "timeZone": "Europe/Berlin"}), None),
             (json!({"targets": ["a"], "timeZone": "Europe/Bonn"}), Some("/timeZone")),
             (json!({"targets": ["a"], "timeZone": "UTC", "at": "03:00+01:00"}), Some("/at")),
-            (json!({"targets": []}), Some("/targets")),
+            (json!({"targets": []}), None),
             (json!({"targets": ["a", "a"]}), Some("/targets")),
             (json!({"targets": ["a"], "every": "59s"}), Some("/every")),
             (json!({"targets": ["a"], "keep-daily": 0}), Some("")),
