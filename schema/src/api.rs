@@ -35,6 +35,7 @@ mod maintenance;
 mod nodes;
 mod power;
 mod prepare;
+mod prune;
 mod quorum;
 mod session;
 mod snapshots;
@@ -83,6 +84,7 @@ pub use maintenance::{HealthRestartView, MaintenanceBody, MaintenanceView};
 pub use nodes::{NodeState, NodeStatus, NodeView, VolumePoolView};
 pub use power::{PowerBody, WakeBody, WakeView};
 pub use prepare::{PrepareBody, PreparedSecret, PreparedView};
+pub use prune::{CLONE_OF, check_prune};
 pub use quorum::{MemberView, QuorumView};
 pub use session::{
     ChallengeBody, ChallengeView, LinkBody, LinkView, PasskeyBody, PasskeyResponse, SessionBody,

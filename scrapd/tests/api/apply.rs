@@ -90,6 +90,12 @@ async fn manifest_set_is_applied_atomically() {
 
     let gone = lab.send("DELETE", "/v1/grains/mail?dryRun=true", &[], "").await.ok(200).json();
     assert_eq!(gone["refused"], Value::Null, "{gone}");
+    for (set, reason) in
+        [(manifest("post"), "creates the empty grain post"), (policy.to_owned(), "all grains")]
+    {
+        let refused = lab.post("/v1/apply?prune=app=web", &set).await.ok(409).json();
+        assert!(refused["detail"].as_str().unwrap().contains(reason), "{refused}");
+    }
     let pruned =
         lab.send("POST", "/v1/apply?prune=app=web", &[JSON], &manifest("web")).await.ok(200).json();
     assert_eq!(actions(&pruned), ["web updated", "mail pruned"]);

@@ -26,6 +26,19 @@ async fn clone_has_the_requested_differences() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn clone_is_not_pruned() {
+    let lab = Lab::one().await;
+    let metadata = json!({"name": "web", "labels": {"repo": "home"}});
+    let spec = json!({"command": ["serve"]});
+    let manifest =
+        json!({"apiVersion": "scrap/v1", "kind": "Grain", "metadata": metadata, "spec": spec});
+    lab.grain_of("web", &manifest.to_string()).await;
+    lab.post("/v1/grains/web/clone", r#"{"name":"copy"}"#).await.ok(202);
+    let applied = lab.post("/v1/apply?prune=repo=home", &manifest.to_string()).await.ok(200).json();
+    assert_eq!(applied["changed"], false, "{applied}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn grain_with_data_gets_more_user_ids_only_by_a_clone() {
     let lab = Lab::one().await;
     lab.propose(Command::AddTemplate {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::api::{ApplyAction, ApplyResult};
+use scrap_schema::api::{ApplyAction, ApplyResult, CLONE_OF};
 use scrap_schema::command::{ApplyItem, GrainDefinition};
 use scrap_schema::id::{GrainId, Name, OperationId};
 use scrap_schema::kind::words_of;
 use scrap_schema::spec::Labels;
 use scrap_schema::time::Timestamp;
+use scrap_schema::version::DaemonVersion;
 
 use super::change::StateChange;
 use super::{backups, grain_spec, grains, networks, nodes, objects, operations, policies};
@@ -103,7 +104,10 @@ pub(super) fn require_unchanged(
         }
         ApplyItem::Node { name, .. } => Some(("node", name, cluster.node_named(name)?.modified)),
     });
-    let pruned = cluster.grains.values().filter(|grain| prune.is_some_and(|it| has_all(grain, it)));
+    let pruned = cluster
+        .grains
+        .values()
+        .filter(|grain| prune.is_some_and(|it| is_pruned_by(cluster, grain, it)));
     let pruned = pruned.map(|grain| ("grain", &grain.name, grain.modified));
     match named.chain(pruned).find(|(_, _, modified)| *modified > index) {
         Some((what, name, is)) => {
@@ -113,10 +117,13 @@ pub(super) fn require_unchanged(
     }
 }
 
-/// Returns whether a grain is not in the trash and has all the labels. Volumes are never pruned.
-fn has_all(grain: &Grain, labels: &Labels) -> bool {
+/// Returns whether a grain is not in the trash and has all the labels. Volumes and clones are never pruned.
+fn is_pruned_by(cluster: &Cluster, grain: &Grain, labels: &Labels) -> bool {
+    let is_clone =
+        grain.annotations.contains_key(CLONE_OF) && cluster.all_run(DaemonVersion::V0_1_8);
     grain.trashed_until.is_none()
         && !grain.is_volume()
+        && !is_clone
         && scrap_schema::spec::has_all(&grain.labels, labels)
 }
 
@@ -170,7 +177,9 @@ fn prune_others(
     keep_until: Timestamp,
 ) -> Result<Vec<ApplyResult>, Refusal> {
     let grains = change.cluster.grains.values();
-    let others = grains.filter(|grain| has_all(grain, labels) && !named.contains(&grain.name));
+    let others = grains.filter(|grain| {
+        is_pruned_by(change.cluster, grain, labels) && !named.contains(&grain.name)
+    });
     let others: Vec<_> = others.map(|grain| (grain.id, grain.name.clone())).collect();
     let mut results = Vec::with_capacity(others.len());
     for (id, name) in others {

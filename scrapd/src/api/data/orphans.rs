@@ -107,6 +107,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
             })?
         }
     };
+    let annotations = actions::annotations_of_clone(&like);
     let mut spec =
         if like.id == orphan.key.grain { like.spec_for_orphan(orphan) } else { like.spec };
     spec.change_env(body.env).map_err(|fault| bad_manifest(vec![fault]))?;
@@ -116,8 +117,7 @@ fn fork_definition(api: &Api, orphan: &Orphan, body: ForkBody) -> ApiResult<Grai
     if !faults.is_empty() {
         return Err(bad_manifest(faults));
     }
-    let (labels, annotations) = (like.labels, like.annotations);
-    Ok(GrainDefinition { name: body.name, labels, annotations, spec })
+    Ok(GrainDefinition { name: body.name, labels: like.labels, annotations, spec })
 }
 
 /// Makes an orphan the current data of its grain. The previous data is kept as an orphan.

@@ -8,8 +8,8 @@ use scrap_decide::placement::{PlacementPurpose, PlacementRequest, place};
 use scrap_decide::state::cluster::{Cluster, Grain};
 use scrap_schema::access::Role;
 use scrap_schema::api::{
-    CloneBody, DryRun, FailoverBody, MigrateBody, OperationView, PlacementView, RestoreBody,
-    SnapshotBody,
+    CLONE_OF, CloneBody, DryRun, FailoverBody, MigrateBody, OperationView, PlacementView,
+    RestoreBody, SnapshotBody,
 };
 use scrap_schema::command::{Command, GrainDefinition};
 use scrap_schema::feature::Feature;
@@ -17,7 +17,7 @@ use scrap_schema::id::{GrainId, Name, NodeId, OperationId};
 use scrap_schema::operation::Work;
 use scrap_schema::problem::{Code, FieldError};
 use scrap_schema::snapshot::Snapshot;
-use scrap_schema::spec::{Discovery, GrainSpec};
+use scrap_schema::spec::{Discovery, GrainSpec, Labels};
 
 use super::{child_datasets, grain_definition};
 use crate::api::data::snapshots;
@@ -349,12 +349,19 @@ pub(crate) async fn clone(api: Api, Named(name): Named, request: OperationReques
     let definition = GrainDefinition {
         name: body.name,
         labels: source.labels.clone(),
-        annotations: source.annotations.clone(),
+        annotations: annotations_of_clone(&source),
         spec,
     };
     let (snapshot, is_test) = (snapshot.map(|it| it.guid), body.isolated);
     let work = Work::Clone { from: source.id, snapshot, grain: GrainId(new_id()), is_test };
     start_operation(&api, &request, work, Some(definition)).await
+}
+
+/// Returns the annotations for a copy of a grain.
+pub(crate) fn annotations_of_clone(source: &Grain) -> Labels {
+    let mut annotations = source.annotations.clone();
+    annotations.insert(CLONE_OF.to_owned(), source.name.to_string());
+    annotations
 }
 
 /// Removes from a copied spec what belongs to one grain: its addresses, its host names, its tunnel, and the role of the

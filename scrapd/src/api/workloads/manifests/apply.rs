@@ -8,7 +8,9 @@ use scrap_decide::state::cluster::{Cluster, Outcome, SecretState};
 use scrap_decide::state::refusal::Refusal;
 use scrap_host::os::clock;
 use scrap_schema::access::Role;
-use scrap_schema::api::{ApplyAction, ApplyView, FieldChange, TRASH_KEPT};
+use scrap_schema::api::{
+    ApplyAction, ApplyResult, ApplyView, FieldChange, TRASH_KEPT, check_prune,
+};
 use scrap_schema::command::{ApplyItem, Command, GrainDefinition, Proposal};
 use scrap_schema::id::GrainId;
 use scrap_schema::manifest::{Manifest, ManifestKind, Metadata};
@@ -30,7 +32,7 @@ use crate::api::workloads::grains::actions::restart_failed_grain;
 #[utoipa::path(post, path = "/v1/apply", tag = "apply",
     params(
         ("dryRun" = Option<bool>, Query, description = "Only return what would change"),
-        ("prune" = Option<String>, Query, description = "`key=value`: grains with these labels that are not in the set go into the trash"),
+        ("prune" = Option<String>, Query, description = "`key=value`: grains with these labels that are not in the set go into the trash, except clones. Refused if the set also creates a grain, or has none"),
         ("checkIndex" = Option<u64>, Query, description = "Refuse with `changed` (409) if anything in the set was changed after this log index"),
     ),
     request_body(description = "Manifests of any kind: YAML with several documents, or JSON, one or an array",
@@ -64,6 +66,9 @@ pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     if let Some(refusal) = api.with_view_input(|input| sync_refusal(input, &after)) {
         return Err(refused(refusal));
     }
+    if let Ok(Outcome::Items { items }) = &expected {
+        require_plausible_prune(items)?;
+    }
     let (index, outcome) = if dry {
         (before.index, expected)
     } else {
@@ -87,6 +92,16 @@ pub(crate) async fn apply(api: Api, request: ApiRequest) -> ApiResult {
     let changed = results.iter().any(|result| result.action != ApplyAction::Unchanged);
     let notes = api.with_view_input(|input| apply_notes(input, &before, &items, &results, !dry));
     Ok(json_response(index, ApplyView { changed, index, items: results, notes }))
+}
+
+fn require_plausible_prune(results: &[ApplyResult]) -> ApiResult<()> {
+    let grains = |actions: &[ApplyAction]| -> Vec<_> {
+        let found = results.iter().filter(|it| it.kind == "Grain" && actions.contains(&it.action));
+        found.map(|it| &it.name).collect()
+    };
+    let defined = grains(&[ApplyAction::Created, ApplyAction::Updated, ApplyAction::Unchanged]);
+    check_prune(&grains(&[ApplyAction::Pruned]), &defined, &grains(&[ApplyAction::Created]))
+        .map_err(|(detail, hint)| ApiError::new(Code::Conflict, detail).hint(hint))
 }
 
 /// Returns the policy that the manifest of a grain names, and the line of the manifest.
