@@ -91,8 +91,8 @@ pub use session::{
     SessionUser, SessionView,
 };
 pub use source::{
-    FileRole, ProjectSource, SourceContent, SourceEdit, SourceFile, SourceFileView, SourceVariable,
-    SourceView, source_secret,
+    AppliedProject, FileRole, MergeBody, MergeMode, MergedView, ProjectSource, SourceContent,
+    SourceEdit, SourceFile, SourceFileView, SourceVariable, SourceView, source_secret,
 };
 pub use usage::UsageView;
 pub use volumes::{GrainDeviceView, NodeDeviceView, VolumeUser, VolumeView};

@@ -173,7 +173,6 @@ fn local_routes() -> OpenApiRouter<Api> {
         .add(HANDLE, routes!(grains::services::restart))
         .add(HANDLE, routes!(grains::services::stop))
         .add(HANDLE, routes!(grains::services::start))
-        .add(OPERATOR, routes!(manifests::prepare::prepare))
         .add(OPERATOR, routes!(catalogue::search_catalogue))
         .add(OPERATOR, routes!(catalogue::new_project))
         .add(OPERATOR, routes!(images::pull))
@@ -258,6 +257,8 @@ fn leader_routes() -> OpenApiRouter<Api> {
         .add(RequiredRole::Some(Role::Owner), routes!(operations::cancel))
         .add(RequiredRole::Some(Role::Viewer), routes!(events::events))
         .add(OPERATOR, routes!(manifests::apply::apply))
+        .add(OPERATOR, routes!(manifests::prepare::prepare))
+        .add(OPERATOR, routes!(manifests::project::merge))
         .router
         .merge(access_routes())
         .merge(backup_routes())

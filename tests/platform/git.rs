@@ -111,9 +111,9 @@ async fn cluster_follows_a_branch_through_broken_commits_and_a_new_leader() -> a
 
 async fn keep_emergency_changes(git: &Repository<'_>) -> anyhow::Result<()> {
     git.lab.ctl(&["update", "wiki", "--undo", "--yes"]).await?;
-    git.change("echo second >wiki/data/text", "directory wiki/data has changed").await?;
+    git.change("echo second >wiki/data/text", "is applied").await?;
     git.lab.wait_for_output(&["status"], "grain wiki differs from its files").await?;
-    assert_eq!(git.state("wiki").await?, "unset first");
+    assert_eq!(git.state("wiki").await?, "unset second");
     git.lab.ctl(&["stop", "wiki"]).await?;
     git.change("sed -i s/1GiB/2GiB/ wiki/compose.yaml", "is applied").await?;
     assert!(!git.lab.api.grain("wiki").await?.spec.program().running);
@@ -130,6 +130,7 @@ async fn reject_mistakes(git: &Repository<'_>) -> anyhow::Result<()> {
         ("rm -r notes wiki", "removes all grains"),
         ("rm -r wiki; echo [ >notes/compose.yaml", "notes/compose.yaml"),
         ("rm -r wiki; sed -i s/good/absent/ notes/compose.yaml", "cannot pull"),
+        ("sed -i s/good/1.37/ notes/compose.yaml", "with the data of the newer"),
         ("mv wiki pages", "creates the empty grain pages"),
         ("touch notes/.env notes/.env.sops", "hides the one"),
         ("echo 'A=ENC[AES256_GCM,data:AA==]' >notes/.env", "cannot decrypt"),
@@ -143,7 +144,11 @@ async fn reject_mistakes(git: &Repository<'_>) -> anyhow::Result<()> {
         let reasons = git.lab.api.cluster().await?.reasons.join("\n");
         ensure!(reasons.contains(expected), "{script}: {reasons}");
         let is_repeated = git.follow(&git.leader().await?).await?.contains(expected);
-        assert_eq!(is_repeated, expected == "cannot pull", "{script}");
+        assert_eq!(
+            is_repeated,
+            ["cannot pull", "with the data of the newer"].contains(&expected),
+            "{script}"
+        );
         git.lab.api.grain("wiki").await?;
         git.push("git revert -n HEAD").await?;
     }

@@ -9,7 +9,8 @@ use scrap_schema::spec::app::{App, HASHED_COPIES, MountKind};
 use crate::yaml::Node;
 use crate::{Project, Reader, Remark};
 
-pub(crate) const COPIED_ONCE: &str = "these paths are copied to the grain only at their first use, and are not shared with this machine";
+pub(crate) const COPIED_ONCE: &str =
+    "these paths are copied to the grain at their first use, and are not shared with this machine";
 pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push FILE GRAIN:/volumes/_project/DIR` and `pull`, \
     and a service's own data with `--keep-owners`: docs/files.md; to mount a shared volume instead, see docs/volumes.md#compose-files";
 

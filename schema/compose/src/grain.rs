@@ -6,18 +6,18 @@ use std::num::NonZeroU32;
 use std::path::Path;
 
 use ring::pbkdf2;
+use scrap_schema::api::MergeMode;
 use scrap_schema::id::Name;
-use scrap_schema::manifest::{API_VERSION, Manifest, ManifestForm, ManifestKind, parse};
+use scrap_schema::manifest::{API_VERSION, Manifest};
 use scrap_schema::spec::Protocol;
-use scrap_schema::spec::app::{App, MountKind, PrivateValues, default_health, named_secrets};
+use scrap_schema::spec::app::{App, MountKind, PrivateValues};
 use scrap_schema::strict::KeyName;
 use serde_json::{Value, json};
 
 use crate::Project;
+use crate::change::Change;
 use crate::sizes::spec_of;
 
-/// The keys of `health` that are no check.
-const HEALTH_TIMES: [&str; 3] = ["every", "grace", "timeout"];
 /// Viewers see the name of a secret. These rounds make it slow to guess a password from the name.
 const NAME_ROUNDS: NonZeroU32 = NonZeroU32::MIN.saturating_add(99_999);
 
@@ -25,60 +25,9 @@ impl Project {
     /// Returns whether the grain should get the network of the cluster, because nothing names its network.
     #[must_use]
     pub fn wants_network(&self, present: Option<&Manifest>) -> bool {
-        let has_network =
-            present.and_then(spec_of).is_some_and(|it| it.program().network.is_some());
         match self.extension.get("network") {
             None => present.is_none(),
-            Some(network) => !has_network && network.is_object() && network.get("name").is_none(),
-        }
-    }
-
-    /// Returns whether an application has the services, the variables and the files of this project. Their images can
-    /// differ.
-    #[must_use]
-    pub fn describes(&self, present: &App) -> bool {
-        let without_images = |app: &App| {
-            let mut services = app.services.clone();
-            for it in services.values_mut() {
-                (it.image, it.digest, it.architectures) = Default::default();
-            }
-            (services, app.subnet, app.networks.clone())
-        };
-        without_images(&self.app) == without_images(present)
-            && name_of_secret(self, present) == present.secret
-    }
-
-    /// Returns whether a grain has the labels, the ingress rules and the other settings of this project.
-    #[must_use]
-    pub fn has_settings_of(&self, present: &Manifest) -> bool {
-        let settings = |Manifest { metadata, mut kind, .. }: Manifest| {
-            if let ManifestKind::Grain(spec) = &mut kind {
-                spec.app_mut().into_iter().for_each(|app| *app = App::default());
-                spec.program_mut().into_iter().for_each(|it| it.secrets.sort());
-            }
-            (metadata.labels, kind)
-        };
-        let own = parse("x-scrap", &self.document(Some(present), None).to_string());
-        own.ok().and_then(|mut it| it.pop()).map(settings) == Some(settings(present.clone()))
-    }
-
-    /// Makes this project an edit of an earlier one. The grain loses the settings that the edit removes. It keeps its
-    /// own value of each label that the edit does not change, because labels decide who has access.
-    pub fn make_edit_of(&mut self, earlier: &Self) {
-        // The rules are replaced anyway.
-        for (key, before) in earlier.extension.iter().filter(|it| it.0 != "ingress") {
-            // These have other keys, too.
-            let is_shared = ["app", "labels", "network", "resources"].contains(&key.as_str());
-            let missing = if is_shared { json!({}) } else { Value::Null };
-            let now = self.extension.entry(key).or_insert(missing);
-            if let (Value::Object(now), Value::Object(before)) = (now, before) {
-                for name in
-                    before.keys().filter(|it| (key.as_str(), it.as_str()) != ("network", "name"))
-                {
-                    now.entry(name).or_insert(Value::Null);
-                }
-                now.retain(|name, value| key != "labels" || before.get(name) != Some(value));
-            }
+            Some(it) => !has_network(present) && it.is_object() && it.get("name").is_none(),
         }
     }
 
@@ -88,88 +37,42 @@ impl Project {
         self.extension.get("secondNetwork")?.get("name")?.as_str()
     }
 
-    /// Returns the manifest as JSON. Only `x-scrap` can make it invalid. An existing grain keeps all settings that the
-    /// project does not contain. `network` is the network of the cluster, if [`Project::wants_network`].
+    /// Returns the manifest as JSON, for a grain whose history is not known. Only `x-scrap` can make it invalid.
     #[must_use]
     pub fn document(&self, present: Option<&Manifest>, network: Option<&str>) -> Value {
-        let new = || json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": {"name": self.name}, "spec": {}});
-        self.merged_into(present.map_or_else(new, |present| json!(ManifestForm(present))), network)
+        Change::new(&self.definition(present, network), present, MergeMode::Merge).merged()
     }
 
-    /// Returns the manifest like [`Project::document`], but with the defaults for labels and settings that the project
-    /// does not contain. The grain keeps its network and its user ids, and stays stopped.
+    /// Returns the keys of a manifest that the project sets, with `null` for those that it removes. `network` is the
+    /// network of the cluster, if [`Project::wants_network`].
     #[must_use]
-    pub fn replacement(&self, present: &Manifest, network: Option<&str>) -> Value {
-        let mut document = json!(ManifestForm(present));
-        let old = document["spec"].take();
-        let kept = json!({
-            "app": {"services": old["app"]["services"], "secret": old["app"]["secret"], "incoming": old["app"]["incoming"]},
-            "network": old.get("network").map(|it| json!({"name": it["name"]})),
-            "resources": {"ids": old["resources"]["ids"]},
-            "running": old["running"],
-        });
-        merge(&mut document, &json!({"metadata": {"labels": null}, "spec": kept}));
-        self.merged_into(document, network)
-    }
-
-    fn merged_into(&self, mut document: Value, network: Option<&str>) -> Value {
-        if let Some(labels) = self.extension.get("labels") {
-            merge(&mut document, &json!({"metadata": {"labels": labels}}));
-        }
-        let mut spec = document["spec"].clone();
-        let mut services = self.app.clone();
-        let before: App = serde_json::from_value(spec["app"].clone()).unwrap_or_default();
-        services.secret = name_of_secret(self, &before);
-        services.pull_secret.clone_from(&before.pull_secret);
-        services.incoming.clone_from(&before.incoming);
-        services.other_architectures = before.other_architectures.clone();
-        let replaced: Vec<_> =
-            named_secrets(&before.services).into_iter().chain(before.secret).collect();
-        let secrets = without(&spec["secrets"], &replaced);
-        merge(
-            &mut spec,
-            &json!({"secrets": secrets, "ingress": null, "app": null, "volumes": self.volumes, "devices": self.devices}),
-        );
-        merge(&mut spec, &json!({"app": services}));
+    pub fn definition(&self, present: Option<&Manifest>, network: Option<&str>) -> Value {
+        let before = present.and_then(Manifest::app).cloned().unwrap_or_default();
+        let app = App { secret: name_of_secret(self, &before), ..self.app.clone() };
+        let mut spec = json!({"app": app, "volumes": self.volumes, "devices": self.devices});
         if let Some(name) = network {
-            merge(&mut spec, &json!({"network": {"name": name}}));
+            spec["network"] = json!({"name": name});
         }
-        self.extend(&mut spec);
-        let mut resources = self.default_resources();
-        merge(&mut resources, spec.get("resources").unwrap_or(&json!({})));
-        merge(&mut spec, &json!({"resources": resources}));
-        let named = Vec::from_iter(named_secrets(&self.app.services));
-        if spec.get("secrets").is_none_or(Value::is_array) {
-            let mut secrets = without(&spec["secrets"], &named);
-            secrets.extend(named.iter().map(|name| json!(name)));
-            merge(&mut spec, &json!({"secrets": secrets}));
+        if self.has_older_nodes && present.is_none() {
+            spec["resources"] = json!(crate::fixed_sizes(&self.app));
         }
-        if !spec["network"].is_null() {
-            self.open_ports(&mut spec);
-        }
-        document["spec"] = spec;
-        document
-    }
-
-    /// Applies `x-scrap` to a spec.
-    fn extend(&self, spec: &mut Value) {
-        let health = self.extension.get("health").and_then(Value::as_object);
-        if spec["health"].is_null()
-            && health.is_some_and(|it| it.keys().all(|key| HEALTH_TIMES.contains(&key.as_str())))
-        {
-            merge(spec, &json!({"health": default_health()}));
-        }
-        for (key, value) in self.extension.iter().filter(|(key, _)| *key != "labels") {
+        let mut metadata = json!({"name": self.name});
+        for (key, value) in &self.extension {
             // The spec has the names of manifests, and must not get a key under both names.
             let renamed = KeyName::of("GrainSpec").find(|it| it.stored == key);
-            merge(spec, &json!({renamed.map_or(key.as_str(), |it| it.manifest): value}));
+            let part = if key == "labels" { &mut metadata } else { &mut spec };
+            overlay(part, &json!({renamed.map_or(key.as_str(), |it| it.manifest): value}));
         }
+        if spec.get("network").map_or(has_network(present), |it| !it.is_null()) {
+            self.open_ports(&mut spec);
+        }
+        json!({"apiVersion": API_VERSION, "kind": "Grain", "metadata": metadata, "spec": spec})
     }
 
     /// Adds the rules for the ports unless `x-scrap` has its own, and those for the host names.
     fn open_ports(&self, spec: &mut Value) {
         if !self.extension.contains_key("ingress") {
-            merge(spec, &json!({"ingress": self.port_rules()}));
+            overlay(spec, &json!({"ingress": self.port_rules()}));
         }
         if !self.routes.is_empty() {
             let mut rules = spec["ingress"].as_array().cloned().unwrap_or_default();
@@ -177,7 +80,7 @@ impl Project {
             let new: Vec<_> =
                 routes.filter(|it| rules.iter().all(|rule| rule["host"] != it["host"])).collect();
             rules.extend(new);
-            merge(spec, &json!({"ingress": rules}));
+            overlay(spec, &json!({"ingress": rules}));
         }
     }
 
@@ -194,10 +97,8 @@ impl Project {
     }
 }
 
-/// Returns the items of a list except these names.
-fn without(list: &Value, names: &[Name]) -> Vec<Value> {
-    let is_kept = |item: &&Value| names.iter().all(|name| *item != name.as_str());
-    list.as_array().into_iter().flatten().filter(is_kept).cloned().collect()
+pub(crate) fn has_network(grain: Option<&Manifest>) -> bool {
+    grain.and_then(spec_of).is_some_and(|it| it.program().network.is_some())
 }
 
 /// Returns the rules that let other machines reach the published ports.
@@ -270,16 +171,12 @@ fn name_of_secret(project: &Project, before: &App) -> Option<Name> {
     secret_name(&project.name, &own)
 }
 
-/// Applies a merge patch: `null` removes a key, and lists are replaced.
-fn merge(document: &mut Value, patch: &Value) {
-    if patch.is_object() && !document.is_object() {
-        *document = json!({});
-    }
-    let (Value::Object(into), Value::Object(changes)) = (&mut *document, patch) else {
-        return document.clone_from(patch);
+/// Writes the keys of `upper` over those of a document. Lists are replaced.
+pub(crate) fn overlay(document: &mut Value, upper: &Value) {
+    let (Value::Object(into), Value::Object(keys)) = (&mut *document, upper) else {
+        return document.clone_from(upper);
     };
-    for (key, change) in changes {
-        merge(into.entry(key).or_insert(Value::Null), change);
+    for (key, value) in keys {
+        overlay(into.entry(key).or_insert(Value::Null), value);
     }
-    into.retain(|_, value| !value.is_null());
 }

@@ -17,6 +17,7 @@ use serde_json::{Map, Value};
 
 mod bound;
 pub mod catalogue;
+pub mod change;
 pub mod docker;
 mod dotenv;
 pub mod export;
@@ -111,6 +112,8 @@ pub struct Project {
     pub notices: Vec<Remark>,
     /// Files and variables that the user must supply. `app` is incomplete and must not run unless this is empty.
     pub missing: Vec<Remark>,
+    /// The variables that the project has asked for, and that have no value.
+    unset: BTreeSet<String>,
     /// Whether a node of the cluster is older than version 0.1.7.
     has_older_nodes: bool,
 }
@@ -135,6 +138,14 @@ pub fn name_of(names: &[String], folder_name: &str, files: &dyn Files) -> Option
     let mut reader = Reader::new(files, None);
     let loaded = reader.load(names, folder_name)?.0;
     reader.state.errors.is_empty().then_some(loaded)
+}
+
+/// Returns the paths of the compose files that a project includes.
+#[must_use]
+pub fn included_by(names: &[String], files: &dyn Files) -> Vec<String> {
+    let mut reader = Reader::new(files, None);
+    reader.load(names, "");
+    reader.state.included
 }
 
 /// Translates the project that consists of these compose files. A single file with a default name is followed by its
@@ -169,6 +180,7 @@ pub fn translate(
             extension,
             notices: state.notices.finish(),
             missing: state.missing.finish(),
+            unset: reader.unset.into_inner(),
             has_older_nodes: false,
         }),
         _ => Err(state.errors.finish()),
@@ -199,6 +211,8 @@ impl<'f> Reader<'f> {
 struct State {
     /// The values of `.env`.
     variables: BTreeMap<String, String>,
+    /// The paths of the compose files in `include`.
+    included: Vec<String>,
     /// The variables without which the grain would lose a value or a volume.
     emptied: BTreeSet<String>,
     /// The service that is being translated, or an empty text.

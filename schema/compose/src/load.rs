@@ -267,6 +267,7 @@ impl Reader<'_> {
         }
         let outer = self.state.variables.clone();
         self.add_variables(item, &env_files);
+        self.state.included.extend(paths.iter().cloned());
         for path in paths {
             for document in self.documents(item, &path, &folder) {
                 merge(root, self.resolve(document, depth), "");

@@ -4,10 +4,39 @@
 
 use std::path::Path;
 
+use scrap_schema::api::ProjectSource;
 use scrap_schema::spec::app::{MountKind, Service, ServiceMount, is_hashed_copy};
+use scrap_schema::strict::list;
 
-use crate::Reader;
+use crate::change::Refused;
 use crate::yaml::{Node, Source};
+use crate::{Project, Reader};
+
+const LOST: &str =
+    "the file does not exist, so these variables of the grain would lose their values";
+const RESTORE: &str = "restore the file, or create an empty one to apply the project without them";
+
+impl Project {
+    /// Checks that the project has each `.env` that it had when it was last applied. The spec does not show the
+    /// variables that select an image, a port or a profile.
+    ///
+    /// # Errors
+    /// Names the variables that would get their defaults.
+    pub fn require_variables_of(&self, last: &ProjectSource) -> Result<(), Refused> {
+        let mut lost = crate::source::variables(last);
+        lost.retain(|it| {
+            Path::new(&it.file).ends_with(".env")
+                && !self.source.files.contains_key(&it.file)
+                && self.unset.contains(&it.name)
+        });
+        let Some(first) = lost.first() else { return Ok(()) };
+        let names = list(lost.iter().map(|it| it.name.as_str()));
+        Err(Refused {
+            message: format!("{}: {LOST}: {names}", first.file),
+            hint: RESTORE.to_owned(),
+        })
+    }
+}
 
 impl Reader<'_> {
     /// Returns the present form of the service that is being translated.
@@ -87,17 +116,14 @@ impl Reader<'_> {
     pub(crate) fn require_variables(&mut self) {
         let Some(present) = self.present.filter(|_| !self.exists(".env")) else { return };
         let spec = serde_json::to_string(present).unwrap_or_default().replace("$$", "");
-        let is_emptied = |name: &String| {
+        let is_emptied = |name: &&String| {
             spec.contains(&format!("${{{name}}}"))
-                && !self.state.private.variables.contains_key(name)
+                && !self.state.private.variables.contains_key(*name)
         };
-        self.state.emptied.extend(self.unset.take().into_iter().filter(is_emptied));
+        self.state.emptied.extend(self.unset.borrow().iter().filter(is_emptied).cloned());
         let at = Node::at(&Source::new(".env", ""), 0);
-        let message =
-            "the file does not exist, so these variables of the grain would lose their values";
-        let hint = "restore the file, or create an empty one to apply the project without them";
         for name in &self.state.emptied {
-            self.state.missing.add_item(&at, message, name, hint);
+            self.state.missing.add_item(&at, LOST, name, RESTORE);
         }
     }
 }

@@ -3,11 +3,10 @@
 //! **Invariant:** an existing grain keeps each size that `x-scrap` does not set.
 
 use scrap_schema::manifest::{Manifest, ManifestKind};
-use scrap_schema::spec::{AUTO, Amounts, GrainSpec};
+use scrap_schema::spec::{Amounts, GrainSpec};
 use scrap_schema::unit::Bytes;
-use serde_json::{Value, json};
 
-use crate::{FIXED_SIZES_HINT, Project, Remark, fixed_sizes, fixed_sizes_note};
+use crate::{FIXED_SIZES_HINT, Project, Remark, fixed_sizes_note};
 
 const KEYS: [&str; 3] = ["cpu", "memory", "disk"];
 
@@ -16,15 +15,7 @@ pub(crate) fn spec_of(manifest: &Manifest) -> Option<&GrainSpec> {
 }
 
 impl Project {
-    /// Returns the `resources` for the keys that neither `x-scrap` nor the existing grain has.
-    pub(crate) fn default_resources(&self) -> Value {
-        match self.has_older_nodes {
-            true => json!(fixed_sizes(&self.app)),
-            false => KEYS.into_iter().map(|key| (key, AUTO)).collect(),
-        }
-    }
-
-    /// Adds the notices about fixed limits. `manifest` was made from [`Project::document`] with the same `present`.
+    /// Adds the notices about fixed limits. `manifest` is what the project makes of `present`.
     pub fn note_sizes(&mut self, present: Option<&Manifest>, manifest: &Manifest) {
         let Some(spec) = spec_of(manifest) else { return };
         if self.has_older_nodes && present.is_none() && !KEYS.iter().all(|key| self.sets(key)) {

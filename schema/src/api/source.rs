@@ -31,6 +31,65 @@ pub struct ProjectSource {
     pub left_out: BTreeSet<String>,
     /// The variables that came from the environment of the client.
     pub environment: BTreeMap<String, String>,
+    /// What the project has asked of its grain. The next change is compared with it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied: Option<AppliedProject>,
+}
+
+/// What a project has asked of its grain.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AppliedProject {
+    /// The keys of a manifest that the project sets.
+    #[schema(value_type = Object)]
+    pub definition: serde_json::Value,
+    /// The machine and the path of its compose file.
+    pub origin: Option<String>,
+    /// The hashes of the files in bound directories that are copied only once, by their place below `/volumes`.
+    pub copied: Option<BTreeMap<String, String>>,
+    /// The hashes of the grain's version before and after the change, if they differ. They show whether the update has
+    /// failed.
+    #[schema(value_type = Option<Vec<String>>)]
+    pub update: Option<[String; 2]>,
+    /// The hash of the grain's settings before the change, if it changes them.
+    pub replaced_settings: Option<String>,
+}
+
+/// How a project treats what was changed elsewhere.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MergeMode {
+    /// It stays, unless the project has changed the same key.
+    #[default]
+    Merge,
+    /// It is reset, unless this would run an older image, widen access or start the grain.
+    Replace,
+    /// The grain gets the services of the project, even those of another project or with an image that the project has
+    /// changed to an older one. The client applies no other settings.
+    Update,
+}
+
+/// Body of `POST /v1/grains/{name}/merge`.
+#[derive(Clone, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MergeBody {
+    /// The project, with the `definition` and the `origin` in `applied`.
+    pub source: ProjectSource,
+    /// How it treats what was changed elsewhere.
+    #[serde(default)]
+    pub mode: MergeMode,
+}
+
+/// Response of `POST /v1/grains/{name}/merge`.
+#[derive(Clone, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct MergedView {
+    /// The new manifest of the grain, without the digests of its images.
+    #[schema(value_type = Object)]
+    pub manifest: serde_json::Value,
+    /// The value of `applied` for `PUT /v1/grains/{name}/source` after the change. `copied` is that of the last change.
+    pub applied: AppliedProject,
+    /// Where the grain will differ from the project, and the edits that it loses.
+    pub notices: Vec<String>,
 }
 
 /// A file of a compose project.
@@ -86,7 +145,7 @@ pub struct SourceView {
     pub at: Timestamp,
     /// Whether it results from an edit through the API, so that local files of the project are outdated.
     pub edited: bool,
-    /// Whether the grain runs these services. Otherwise they were changed without the files, and an edit replaces that.
+    /// Whether the grain has these services and host names. Otherwise they were also changed without the files.
     pub current: bool,
     /// Whether an earlier state is stored.
     pub can_undo: bool,

@@ -95,7 +95,7 @@ pub(crate) struct FilesArgs {
     /// Add this label to all grains; may be repeated
     #[arg(long, value_name = "K=V", value_parser = parse_pair)]
     pub(crate) label: Vec<(String, String)>,
-    /// Reset the settings and labels that a compose file does not contain
+    /// Also discard what was changed without the compose file, unless this widens access
     #[arg(long)]
     pub(crate) replace: bool,
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::kinds::Object as _;
 use super::names::Named;
-use super::{Ctx, image, secret};
+use super::{Ctx, compose, image, secret};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 
@@ -94,6 +94,14 @@ pub(super) async fn present_grain(ctx: &Ctx, name: &Name) -> Result<Option<Manif
         Err(failure) if failure.has_code(Code::NotFound) => Ok(None),
         Err(failure) => Err(failure),
     }
+}
+
+/// Fails if a manifest would give the data of an application to an older image.
+pub(super) async fn require_no_older_image(ctx: &Ctx, manifest: &Manifest) -> Result<()> {
+    let (name, Some(app)) = (&manifest.metadata.name, manifest.app()) else { return Ok(()) };
+    let present = present_grain(ctx, name).await?;
+    let Some(running) = present.as_ref().and_then(Manifest::app) else { return Ok(()) };
+    scrap_compose::change::require_no_older_image(name, app, running, &[]).map_err(compose::refused)
 }
 
 /// Returns whether a node of the cluster is older than version 0.1.7.

@@ -3,11 +3,12 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use scrap_compose::change::{Refused, merge_without_history};
 use scrap_compose::{Project, Remark};
-use scrap_schema::api::ApplyView;
+use scrap_schema::api::{AppliedProject, ApplyView, MergeBody, MergeMode, MergedView};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::Manifest;
-use scrap_schema::problem::{Exit, FieldError};
+use scrap_schema::problem::{Code, Exit, FieldError};
 use scrap_schema::spec::app::App;
 use serde::Serialize;
 use serde_json::json;
@@ -110,6 +111,16 @@ impl LocalProject {
         Ok(project)
     }
 
+    /// Returns the machine and the path of the first compose file, or its path in the repository.
+    fn origin(&self) -> Option<String> {
+        let file = self.names.first().filter(|it| *it != "-")?;
+        if self.folder.is_checkout() {
+            return Some(format!("git:{}", self.locate(file)));
+        }
+        let path = self.folder.path.canonicalize().ok()?.join(file);
+        Some(format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), path.display()))
+    }
+
     /// Returns the manifest that the project has in every cluster.
     pub(super) fn portable(&self, project: &Project) -> Result<Manifest> {
         let network = project.wants_network(None).then_some("network-of-the-cluster");
@@ -175,33 +186,43 @@ fn check(ctx: &Ctx, files: &[PathBuf]) -> Result<()> {
     })
 }
 
-/// Translates a project together with its grain, if that exists. Returns it with its manifest.
+/// Converts the reason why a project must not change its grain.
+pub(super) fn refused(Refused { message, hint }: Refused) -> CommandFailure {
+    CommandFailure::local_with_hint(message, hint)
+}
+
+/// A project with what it makes of its grain.
+pub(super) struct Merged {
+    pub(super) manifest: Manifest,
+    /// Where the grain will differ from the project.
+    pub(super) differences: Vec<String>,
+    pub(super) is_new: bool,
+}
+
+/// Translates a project together with its grain, if that exists.
 pub(super) async fn read_for_cluster(
     ctx: &Ctx,
     local: &LocalProject,
-    replace: bool,
-) -> Result<(Project, Manifest)> {
+    mode: MergeMode,
+) -> Result<(Project, Merged)> {
     let present = match app::present_grain(ctx, &local.name()?).await {
         // The errors of the project come first.
         Err(failure) => return local.read(None).and(Err(failure)),
         Ok(present) => present,
     };
     let mut project = local.read(present.as_ref().and_then(Manifest::app))?;
-    if present.is_some() {
-        source::note_edits(ctx, &mut project).await;
-    }
-    let manifest = manifest_of(ctx, local, &mut project, present.as_ref(), replace).await?;
-    Ok((project, manifest))
+    let merged = merge(ctx, local, &mut project, present.as_ref(), mode).await?;
+    Ok((project, merged))
 }
 
-/// Returns the manifest of a project for this cluster, and prints its notices.
-pub(super) async fn manifest_of(
+/// Lets the cluster merge a project into its grain, and prints the notices of the project.
+pub(super) async fn merge(
     ctx: &Ctx,
     local: &LocalProject,
     project: &mut Project,
     present: Option<&Manifest>,
-    replace: bool,
-) -> Result<Manifest> {
+    mode: MergeMode,
+) -> Result<Merged> {
     if app::has_older_nodes(ctx).await? {
         project.for_older_nodes();
         project.without_copies("upgrade all nodes to version 0.1.7");
@@ -214,12 +235,24 @@ pub(super) async fn manifest_of(
         true => app::default_network(ctx, project.second_network(), hint).await?,
         false => None,
     };
-    let document = match &present {
-        Some(present) if replace => project.replacement(present, network.as_deref()),
-        _ => project.document(present, network.as_deref()),
+    let definition = project.definition(present, network.as_deref());
+    project.source.applied =
+        Some(AppliedProject { definition, origin: local.origin(), ..AppliedProject::default() });
+    let body = MergeBody { source: project.source.clone(), mode };
+    let path = ["grains", project.name.as_str(), "merge"];
+    let without_history = || merge_without_history(&body.source, present, mode).map_err(refused);
+    let merged: MergedView = match present {
+        None => without_history()?,
+        Some(_) => match ctx.client.post(&path, &body).await {
+            // A leader of version 0.1.7 lacks this route.
+            Err(failure) if failure.has_code(Code::NotFound) => without_history()?,
+            response => response?,
+        },
     };
-    let manifest = app::parse_manifest(&local.locate("x-scrap"), &document)?;
+    project.source.applied = Some(merged.applied);
+    let manifest = app::parse_manifest(&local.locate("x-scrap"), &merged.manifest)?;
     project.note_sizes(present, &manifest);
     project.notices.iter().for_each(|notice| ctx.print.note(&describe("note", notice)));
-    Ok(manifest)
+    merged.notices.iter().for_each(|it| ctx.print.note(&format!("note: {}", clean(it))));
+    Ok(Merged { manifest, differences: merged.notices, is_new: present.is_none() })
 }

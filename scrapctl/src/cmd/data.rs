@@ -29,6 +29,7 @@ use crate::render::text::clean;
 use crate::settings::ProgressDisplay;
 
 pub(super) mod bound;
+pub(super) mod edited;
 pub(super) mod waiting;
 
 /// From this size, a directory is probably a library.

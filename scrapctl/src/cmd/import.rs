@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use scrap_compose::docker::Container;
-use scrap_schema::api::{GrainView, ImageView};
+use scrap_schema::api::{GrainView, ImageView, MergeMode};
 use scrap_schema::id::Name;
 use scrap_schema::image::ImageReference;
 use scrap_schema::manifest::{Manifest, ManifestKind};
@@ -58,8 +58,9 @@ pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<()> {
     source.write_description(ctx)?;
     let present = app::present_grain(ctx, &name).await?;
     let (mut project, paths) = source.read()?;
-    let mut manifest =
-        compose::manifest_of(ctx, &source.local, &mut project, present.as_ref(), false).await?;
+    let merged =
+        compose::merge(ctx, &source.local, &mut project, present.as_ref(), MergeMode::Update);
+    let mut manifest = merged.await?.manifest;
     let ManifestKind::Grain(spec) = &mut manifest.kind else { return Ok(()) };
     let data = Data::measure(paths)?;
     data.announce(ctx, &name, spec)?;

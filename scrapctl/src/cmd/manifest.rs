@@ -1,18 +1,20 @@
 //! Implements `apply` and `diff`.
 
 use scrap_compose::Project;
-use scrap_schema::api::{ApplyAction, ApplyView};
+use scrap_schema::api::{ApplyAction, ApplyResult, ApplyView, FieldChange, MergeMode};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::operation::OperationState;
 use scrap_schema::spec::Labels;
 
 use super::data::bound::{self, FirstData};
+use super::data::edited::{self, Edits};
 use super::{Ctx, app, changed_grain, compose, exit_status, operation, show};
 use crate::cli::{ApplyArgs, FilesArgs, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::changes;
+use crate::render::text::clean;
 
 mod sources;
 
@@ -28,7 +30,7 @@ pub(super) struct Options {
     pub(super) annotations: Labels,
     /// Whether the grains are stopped, whatever their files contain.
     pub(super) stopped: bool,
-    pub(super) replace: bool,
+    pub(super) mode: MergeMode,
     pub(super) prune: Option<String>,
     pub(super) check_index: Option<u64>,
     pub(super) dry_run: bool,
@@ -38,7 +40,7 @@ pub(super) struct Options {
 fn read_args(ctx: &Ctx, files: &FilesArgs) -> Result<(Sources, Options)> {
     let options = Options {
         labels: files.label.iter().cloned().collect(),
-        replace: files.replace,
+        mode: if files.replace { MergeMode::Replace } else { MergeMode::Merge },
         prune: files.prune.as_ref().map(|(key, value)| format!("{key}={value}")),
         ..Options::default()
     };
@@ -49,15 +51,16 @@ fn read_args(ctx: &Ctx, files: &FilesArgs) -> Result<(Sources, Options)> {
 pub(crate) async fn apply(ctx: &Ctx, args: &ApplyArgs) -> Result<()> {
     let (sources, options) = read_args(ctx, &args.files)?;
     let ApplyArgs { check_index, dry_run, wait, .. } = *args;
-    submit(ctx, &sources, &Options { check_index, dry_run, wait, ..options }).await
+    submit(ctx, &sources, &Options { check_index, dry_run, wait, ..options }).await.map(drop)
 }
 
-/// Applies manifests and projects in one change, and waits for its operations.
-pub(super) async fn submit(ctx: &Ctx, sources: &Sources, options: &Options) -> Result<()> {
-    let Request { call, notices, data, projects } =
-        request(ctx, sources, options, options.dry_run).await?;
-    let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
-    for (project, _) in projects.iter().filter(|_| !options.dry_run) {
+/// Applies manifests and projects in one change, and waits for its operations. Returns where the grains differ from
+/// their projects.
+pub(super) async fn submit(ctx: &Ctx, sources: &Sources, options: &Options) -> Result<Vec<String>> {
+    let request = request(ctx, sources, options, options.dry_run).await?;
+    let mut applied = request.send(ctx, options.dry_run).await?;
+    let Request { notices, differences, data, projects, .. } = request;
+    for (project, ..) in projects.iter().filter(|_| !options.dry_run) {
         compose::source::store(ctx, project).await;
     }
     for first in data {
@@ -72,7 +75,7 @@ pub(super) async fn submit(ctx: &Ctx, sources: &Sources, options: &Options) -> R
     {
         super::proxy::note_address(ctx, &only.name).await;
     }
-    Ok(())
+    Ok(differences)
 }
 
 /// Prints the result of an `apply`, and waits for its operations. `notices` are those of compose projects.
@@ -134,24 +137,28 @@ pub(super) async fn note_change(ctx: &Ctx, grain: &Manifest) {
     }
 }
 
-/// Returns what [`submit`] would change, and the notices of the projects.
-pub(super) async fn plan(
-    ctx: &Ctx,
-    sources: &Sources,
-    options: &Options,
-) -> Result<(ApplyView, Vec<String>)> {
-    let Request { call, notices, projects, .. } = request(ctx, sources, options, true).await?;
-    let mut applied: ApplyView = ctx.client.send_for_json(&call).await?;
-    for (project, manifest) in &projects {
+/// What [`submit`] would do.
+pub(super) struct Plan {
+    pub(super) applied: ApplyView,
+    notices: Vec<String>,
+    /// The result of [`submit`].
+    pub(super) differences: Vec<String>,
+}
+
+pub(super) async fn plan(ctx: &Ctx, sources: &Sources, options: &Options) -> Result<Plan> {
+    let request = request(ctx, sources, options, true).await?;
+    let mut applied = request.send(ctx, true).await?;
+    let Request { notices, differences, projects, .. } = request;
+    for (project, manifest, _) in &projects {
         app::add_edits(ctx, &mut applied, manifest, &project.private).await;
     }
-    Ok((applied, notices))
+    Ok(Plan { applied, notices, differences })
 }
 
 /// Shows what `apply` would change.
 pub(crate) async fn diff(ctx: &Ctx, files: &FilesArgs) -> Result<()> {
     let (sources, options) = read_args(ctx, files)?;
-    let (applied, notices) = plan(ctx, &sources, &options).await?;
+    let Plan { applied, notices, .. } = plan(ctx, &sources, &options).await?;
     print_notes(ctx, &applied);
     show::one(
         ctx,
@@ -166,19 +173,43 @@ pub(crate) async fn diff(ctx: &Ctx, files: &FilesArgs) -> Result<()> {
 struct Request {
     call: ApiCall,
     notices: Vec<String>,
+    /// The notices that state where a grain differs from its project.
+    differences: Vec<String>,
     data: Vec<FirstData>,
-    projects: Vec<(Project, Manifest)>,
+    projects: Vec<(Project, Manifest, Edits)>,
 }
 
-/// Creates the request. Unless `is_dry`, first gives the cluster the images and secrets that applications need.
+impl Request {
+    /// Sends the call, and adds the edited files to its result.
+    async fn send(&self, ctx: &Ctx, is_dry: bool) -> Result<ApplyView> {
+        let mut applied: ApplyView = ctx.client.send_for_json(&self.call).await?;
+        for (project, _, edits) in &self.projects {
+            let is_it = |it: &&mut ApplyResult| it.kind == "Grain" && it.name == project.name;
+            let Some(item) = applied.items.iter_mut().find(is_it) else { continue };
+            if edits.has_copies() || is_dry && edits.places().next().is_some() {
+                (item.action, applied.changed) = (ApplyAction::Updated, true);
+                item.changes.extend(edits.places().map(|(place, is_removed)| FieldChange {
+                    pointer: format!("/files/{}", place.replace('~', "~0").replace('/', "~1")),
+                    before: Some("old".into()),
+                    after: (!is_removed).then(|| "new".into()),
+                }));
+            }
+        }
+        Ok(applied)
+    }
+}
+
+/// Creates the request. Unless `is_dry`, first gives the cluster the images, secrets and files that applications need.
 async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) -> Result<Request> {
     let mut manifests = sources.manifests.clone();
-    let (mut notices, mut projects, mut data) = (vec![], vec![], vec![]);
+    for manifest in &manifests {
+        app::require_no_older_image(ctx, manifest).await?;
+    }
+    let mut merged = Vec::new();
     for local in &sources.projects {
-        let (project, manifest) = compose::read_for_cluster(ctx, local, options.replace).await?;
-        notices.extend(project.notices.iter().map(ToString::to_string));
-        manifests.push(manifest.clone());
-        projects.push((project, manifest));
+        let (project, own) = compose::read_for_cluster(ctx, local, options.mode).await?;
+        manifests.push(own.manifest.clone());
+        merged.push((local, project, own));
     }
     for manifest in &mut manifests {
         if let ManifestKind::Grain(spec) = &mut manifest.kind {
@@ -188,16 +219,25 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
         }
         app::pin_images(ctx, manifest, !is_dry).await?;
     }
+    let (mut notices, mut differences, mut projects, mut data) = (vec![], vec![], vec![], vec![]);
     let composed = manifests.iter_mut().skip(sources.manifests.len());
-    for ((manifest, local), (project, _)) in composed.zip(&sources.projects).zip(&projects) {
-        data.extend(bound::prepare(ctx, (&local.folder, project), manifest, is_dry).await?);
+    for (manifest, (local, mut project, own)) in composed.zip(merged) {
+        data.extend(bound::prepare(ctx, (&local.folder, &project), manifest, is_dry).await?);
+        let has_data = !own.is_new && manifest.app().is_some_and(|it| it.incoming.is_none());
+        let edits = edited::deliver(ctx, &local.folder, &mut project, has_data, is_dry).await;
+        let left_out = edits.notices(&project.name);
+        left_out.iter().for_each(|it| ctx.print.note(&format!("note: {}", clean(it))));
+        notices.extend(project.notices.iter().map(ToString::to_string));
+        differences.extend(own.differences.into_iter().chain(left_out));
+        projects.push((project, own.manifest, edits));
     }
-    for (project, manifest) in projects.iter().filter(|_| !is_dry) {
+    for (project, manifest, _) in projects.iter().filter(|_| !is_dry) {
         app::store_secret(ctx, manifest, &project.private).await?;
     }
+    notices.extend(differences.iter().cloned());
     let call = ApiCall::post(&["apply"]).json(&manifests).query_if("prune", options.prune.as_ref());
     let call = call.query_if("checkIndex", options.check_index).flag("dryRun", is_dry);
-    Ok(Request { call, notices, data, projects })
+    Ok(Request { call, notices, differences, data, projects })
 }
 
 #[cfg(test)]

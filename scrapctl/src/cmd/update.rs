@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::{ApplyView, CloneBody, GrainView, NewerImagesView, OperationView};
+use scrap_compose::Project;
+use scrap_schema::api::{
+    ApplyView, CloneBody, GrainView, MergeMode, NewerImagesView, OperationView,
+};
 use scrap_schema::id::Name;
 use scrap_schema::image::ImageReference;
 use scrap_schema::kind::Grains;
@@ -12,6 +15,7 @@ use scrap_schema::spec::Workload;
 use scrap_schema::spec::app::{App, CONVERT_FOR, NEEDS_CONVERSION, Version};
 use serde::Serialize;
 
+use super::compose::Merged;
 use super::grain::no_program;
 use super::kinds::Object as _;
 use super::names::GRAIN;
@@ -39,7 +43,12 @@ pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<()> {
     if args.undo {
         return undo(ctx, &view, args).await;
     }
-    let Some(version) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
+    let (version, project) = new_version(ctx, &view, &args.images).await?;
+    // Until the grain has this version, the next `apply` starts from the previous files.
+    if let Some(project) = &project {
+        compose::source::store(ctx, project).await;
+    }
+    let Some(version) = version else { return Ok(()) };
     let run = async |converts| {
         operation::finish_start(ctx, begin(ctx, name, &version, converts).await?, args.wait).await
     };
@@ -55,9 +64,6 @@ pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<()> {
         }
         _ => result?,
     }
-    if let Some(tag) = &args.images.to {
-        ctx.print.note(&format!("note: if a file describes {name}, write the tag {tag} into it before you apply it again"));
-    }
     Ok(())
 }
 
@@ -69,10 +75,15 @@ fn refused_conversion(failure: &CommandFailure) -> Option<String> {
     ))
 }
 
-async fn new_version(ctx: &Ctx, view: &GrainView, args: &NewImagesArgs) -> Result<Option<Version>> {
+/// Returns the version that the arguments select, unless it runs already, and the project that describes it.
+async fn new_version(
+    ctx: &Ctx,
+    view: &GrainView,
+    args: &NewImagesArgs,
+) -> Result<(Option<Version>, Option<Project>)> {
     match args.file.is_empty() {
-        true => pull_newer(ctx, view, args).await,
-        false => version_in_file(ctx, view, args).await,
+        true => Ok((pull_newer(ctx, view, args).await?, None)),
+        false => version_in_file(ctx, view, args).await.map(|(version, it)| (version, Some(it))),
     }
 }
 
@@ -243,7 +254,7 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
 
 pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<()> {
     let view = application(ctx, &args.grain.grain).await?;
-    let Some(version) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
+    let (Some(version), _) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
     let name = &view.metadata.name;
     let start: String = name.as_str().chars().take(40).collect();
     let twin = format!("{}-rehearsal", start.trim_end_matches('-')).parse::<Name>();
@@ -290,9 +301,10 @@ async fn version_in_file(
     ctx: &Ctx,
     view: &GrainView,
     args: &NewImagesArgs,
-) -> Result<Option<Version>> {
+) -> Result<(Option<Version>, Project)> {
     let local = compose::LocalProject::open(&args.file, None)?;
-    let (project, mut manifest) = compose::read_for_cluster(ctx, &local, false).await?;
+    let (project, Merged { mut manifest, .. }) =
+        compose::read_for_cluster(ctx, &local, MergeMode::Update).await?;
     let (name, found) = (&view.metadata.name, &manifest.metadata.name);
     if name != found {
         let hint = format!("name that grain, or write `name: {name}` at the top of the file");
@@ -304,11 +316,10 @@ async fn version_in_file(
     app::pin_images(ctx, &mut manifest, true).await?;
     super::data::bound::prepare(ctx, (&local.folder, &project), &mut manifest, false).await?;
     app::store_secret(ctx, &manifest, &project.private).await?;
-    compose::source::store(ctx, &project).await;
-    let ManifestKind::Grain(spec) = &manifest.kind else { return Ok(None) };
+    let ManifestKind::Grain(spec) = &manifest.kind else { return Ok((None, project)) };
     let version = Version::of(spec).filter(|version| !version.is_in(&view.spec));
     if version.is_none() {
         ctx.print.note(&format!("{name} runs the services of this file already"));
     }
-    Ok(version)
+    Ok((version, project))
 }

@@ -60,6 +60,19 @@ fn diff_skips_files_of_other_programs() {
 }
 
 #[test]
+fn included_compose_file_is_no_project_of_its_own() {
+    let root = tempfile::tempdir().unwrap();
+    let root = root.path();
+    let extending = "services: {copy: {extends: {file: ../base/compose.yaml, service: web}}}";
+    write(root, "all/compose.yaml", format!("include: [../part/compose.yaml]\n{extending}"));
+    write(root, "part/compose.yaml", PROJECT);
+    write(root, "base/compose.yaml", PROJECT);
+    let (output, sent) = diff(root);
+    let names = sent.as_array().into_iter().flatten().map(|it| &it["metadata"]["name"]);
+    assert_eq!(Vec::from_iter(names), ["all", "base"], "{output:?}");
+}
+
+#[test]
 fn diff_rejects_damaged_files_instead_of_skipping_them() {
     for (file, content) in [
         ("b/compose.yaml", ""),
@@ -107,7 +120,7 @@ fn diff_skips_an_unreadable_directory_only_if_a_service_binds_it() {
     assert!(unbound.stderr.contains("cannot search `./a/db`") && sent.is_null(), "{unbound:?}");
     write(root, "a/compose.yaml", "services: {web: {image: a, volumes: [./db:/db]}}");
     let (bound, _) = diff(root);
-    assert!(bound.stderr.contains("only at their first use"), "{bound:?}");
+    assert!(bound.stderr.contains("at their first use"), "{bound:?}");
     std::fs::remove_dir(root.join("a/db")).unwrap();
 }
 

@@ -34,6 +34,7 @@ const CONTRACT: &[(&str, &str)] = &[
     ("GET", "/v1/session"), ("POST", "/v1/session"), ("DELETE", "/v1/session"), ("POST", "/v1/session/links"),
     ("POST", "/v1/session/challenges"), ("POST", "/v1/session/passkeys"),
     ("GET", "/v1/grains/{name}/source"), ("PUT", "/v1/grains/{name}/source"), ("POST", "/v1/grains/{name}/source"),
+    ("POST", "/v1/grains/{name}/merge"),
     ("GET", "/v1/grains/{name}/usage"), ("GET", "/v1/nodes/{name}/usage"),
     ("GET", "/v1/notifiers"), ("GET", "/v1/notifiers/{name}"), ("PUT", "/v1/notifiers/{name}"), ("DELETE", "/v1/notifiers/{name}"),
     ("POST", "/v1/notifiers/{name}/test"),

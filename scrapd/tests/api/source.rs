@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::lab::{JSON, Lab};
 
 const PATH: &str = "/v1/grains/site/source";
+const VARIABLES: &str = "TZ=UTC\nPASSWORD=hidden-1\n";
 const COMPOSE: &str =
     "# Our site\nservices:\n  web:\n    image: nginx:1\n    environment: [TZ, PASSWORD]\n";
 
@@ -27,7 +28,7 @@ async fn apply(lab: &Lab, manifests: Value) {
 }
 
 async fn create(lab: &Lab) {
-    create_with(lab, "TZ=UTC\nPASSWORD=hidden-1\n").await;
+    create_with(lab, VARIABLES).await;
 }
 
 async fn create_with(lab: &Lab, variables: &str) {
@@ -103,7 +104,90 @@ async fn edit_keeps_the_image_of_an_update_unless_it_names_another() {
     let newest = edit(&lab, files).await;
     assert_eq!(image(&newest), "docker.io/library/nginx:3");
     apply(&lab, newest).await;
-    assert_eq!(image(&edit(&lab, json!({"undo": true})).await), "docker.io/library/nginx:2");
+    let undo = json!({"revision": read(&lab).await["revision"], "undo": true}).to_string();
+    let refused = lab.post(PATH, &undo).await.ok(409).json();
+    assert!(refused["hint"].as_str().unwrap().contains("update site --undo"), "{refused}");
+}
+
+/// Prepares files like `scrapctl apply`, and returns the response.
+async fn prepare(lab: &Lab, compose: &str, variables: Option<&str>, status: u16) -> Value {
+    let files = variables.map_or(json!({}), |it| json!({".env": it}));
+    let body = json!({"text": compose, "name": "site", "files": files}).to_string();
+    lab.post("/v1/apply/prepare", &body).await.ok(status).json()
+}
+
+/// Applies and stores files. Returns the notices.
+async fn apply_files(lab: &Lab, compose: &str, variables: &str) -> String {
+    let mut prepared = prepare(lab, compose, Some(variables), 200).await;
+    if let Some(name) = prepared["secret"]["name"].as_str() {
+        let value = prepared["secret"]["value"].as_str().unwrap();
+        lab.send("PUT", &format!("/v1/secrets/{name}"), &[], value).await.ok(200);
+    }
+    apply(lab, prepared["manifests"].take()).await;
+    lab.send("PUT", PATH, &[JSON], &prepared["source"].to_string()).await.ok(204);
+    prepared["notices"].to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_remove_their_owner_and_keep_the_image_of_an_update() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    apply_files(&lab, &format!("{COMPOSE}x-scrap: {{labels: {{owner: ana}}}}"), VARIABLES).await;
+    let mut updated = prepare(&lab, COMPOSE, Some(VARIABLES), 200).await["manifests"].take();
+    updated[0]["metadata"]["labels"] = json!({"owner": "ana", "room": "cellar"});
+    updated[0]["spec"]["app"]["services"]["web"]["image"] = json!("nginx:2");
+    apply(&lab, updated).await;
+
+    let notices = apply_files(&lab, COMPOSE, "TZ=CET\nPASSWORD=hidden-1").await;
+    assert!(notices.contains("set elsewhere: the image nginx:2 of `web`"), "{notices}");
+    let grain = lab.get("/v1/grains/site").await.json();
+    assert_eq!(grain["metadata"]["labels"], json!({"room": "cellar"}));
+    assert_eq!(grain["spec"]["app"]["services"]["web"]["image"], "nginx:2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_whose_update_has_failed_are_tried_again_and_can_be_reverted() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let failing = COMPOSE.replace("nginx:1", "nginx:2") + "x-scrap: {labels: {owner: ana}}";
+    let mut prepared = prepare(&lab, &failing, Some(VARIABLES), 200).await;
+    // As after a failed update, the grain has the new settings and the old version.
+    prepared["manifests"][0]["spec"]["app"] = app(&lab).await;
+    apply(&lab, prepared["manifests"].take()).await;
+    lab.send("PUT", PATH, &[JSON], &prepared["source"].to_string()).await.ok(204);
+    let next = async |text| prepare(&lab, text, Some(VARIABLES), 200).await["manifests"][0].take();
+    let retry = next(failing.as_str()).await;
+    assert_eq!(retry["spec"]["app"]["services"]["web"]["image"], "docker.io/library/nginx:2");
+    assert_eq!(next(COMPOSE).await["metadata"]["labels"], Value::Null);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_keep_an_edit_or_name_the_conflict() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    apply(&lab, edit(&lab, zone("CET")).await).await;
+    let edited = app(&lab).await;
+    let labelled = format!("{COMPOSE}x-scrap: {{labels: {{a: b}}}}");
+    apply_files(&lab, &labelled, VARIABLES).await;
+    assert_eq!(app(&lab).await, edited);
+
+    let refused = prepare(&lab, &labelled, Some("TZ=UTC\nPASSWORD=hidden-2"), 409).await;
+    assert!(refused["detail"].as_str().unwrap().ends_with("site: `TZ`"), "{refused}");
+    apply_files(&lab, &labelled, "TZ=CET\nPASSWORD=hidden-2").await;
+    assert_eq!(read(&lab).await["edited"], false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_of_another_project_or_without_their_variables_are_refused() {
+    let lab = Lab::one().await;
+    create(&lab).await;
+    let other = prepare(&lab, &COMPOSE.replace("nginx", "chat"), Some(VARIABLES), 409).await;
+    assert!(other["detail"].as_str().unwrap().contains("runs another project"), "{other}");
+    let tagged = "services: {web: {image: 'nginx:${TAG:-latest}'}}";
+    apply_files(&lab, tagged, "TAG=1").await;
+    let lost = prepare(&lab, tagged, None, 409).await;
+    assert!(lost["detail"].as_str().unwrap().ends_with("`TAG`"), "{lost}");
+    lab.post("/v1/grains/site/merge", r#"{"source": {}}"#).await.ok(400);
 }
 
 #[tokio::test(flavor = "multi_thread")]

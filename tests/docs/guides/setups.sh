@@ -174,8 +174,8 @@ page_first_grain() {
   step 'scrapctl apply'
   on client curl -fsS -m 10 http://10.99.1.100/
   upto 'scrapctl update news --undo'
-  # The page states that the file determines the tag.
-  ctl apply --dry-run -f compose.yaml | grep 'would be updated'
+  # The page states that the new image stays.
+  ctl apply --dry-run -f compose.yaml | grep 'news: unchanged'
   answer 'scrapctl update news --undo' news
 }
 

@@ -167,18 +167,3 @@ fn first_or_last_file_of_a_writable_folder_is_no_new_version() {
         assert_eq!(spec(&first), spec(&second));
     }
 }
-
-#[test]
-fn replacement_resets_only_what_a_project_can_set_again() {
-    let extended = |keys: &str| {
-        accepted(run(format!("services: {{web: {{image: a}}}}\nx-scrap: {{{keys}}}\n"), &[]))
-    };
-    let kept = "running: false, network: {name: dmz}, resources: {ids: 70000}, labels: {a: b}";
-    let all = "running: false, network: {name: dmz, keepMac: true}, labels: {a: b, c: d}, \
-        resources: {ids: 70000, memory: 1GiB}, egress: [], policy: other, app: {pullSecret: s}";
-    let present = apply(&mut extended(all), None);
-    assert_eq!(json!(present.metadata.labels), json!({"a": "b", "c": "d"}));
-    assert_eq!(apply(&mut extended("labels: {a: b}"), Some(&present)), present);
-    let replaced = extended("labels: {a: b}").replacement(&present, None).to_string();
-    assert_eq!(parse("x-scrap", &replaced).unwrap(), [apply(&mut extended(kept), None)]);
-}

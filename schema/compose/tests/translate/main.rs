@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 mod cases;
 mod catalogue;
+mod change;
 mod docker;
 mod export;
 mod grain;

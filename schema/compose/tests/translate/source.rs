@@ -1,8 +1,10 @@
 //! Stored projects: their translation, what users see of them, and their edits.
 
 use proptest::prelude::*;
+use scrap_compose::change::describes;
 use scrap_compose::{Project, source};
 use scrap_schema::api::{ProjectSource, SourceContent, SourceEdit, SourceVariable};
+use scrap_schema::manifest::parse;
 use scrap_schema::spec::app::App;
 
 use super::{TRANSLATIONS, accepted, expanded, run, text, with};
@@ -79,7 +81,13 @@ fn source_translates_to_the_application_that_it_made() {
     for project in cases.chain([photos()]) {
         let app = applied(&project);
         let again = accepted(source::translate(&project.source, Some(&app)));
-        assert!(again.describes(&app), "{:?}\n{:?}", again.app, app);
+        let grain = parse("", &project.document(None, None).to_string()).unwrap_or_default().pop();
+        assert!(
+            describes(&again.definition(grain.as_ref(), None), &app),
+            "{:?}\n{:?}",
+            again.app,
+            app
+        );
         assert_eq!((text(&again.missing), again.bound), (String::new(), Vec::new()));
         assert!(again.source == project.source, "{}", serde_json::json!(again.source));
     }
@@ -148,7 +156,8 @@ fn edit_changes_only_what_it_names() {
     let files = files.map(|(path, text)| (path.to_owned(), Some(text.to_owned()))).into();
     source::edit(&mut source, &SourceEdit { files, ..SourceEdit::default() }).unwrap();
     let mut after = accepted(source::translate(&source, Some(&app)));
-    assert!(!after.describes(&app));
+    let grain = parse("", &before.document(None, None).to_string()).unwrap().pop();
+    assert!(!describes(&after.definition(grain.as_ref(), None), &app));
     assert_eq!(after.app.services.get_mut("a").unwrap().user.take().as_deref(), Some("ana"));
     assert_eq!(after.app, before.app);
     let (old, new) = (&before.private, &after.private);

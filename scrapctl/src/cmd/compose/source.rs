@@ -1,6 +1,6 @@
 //! Stores the files of a compose project in the cluster, where the dashboard edits them, and implements `compose show`.
 
-use scrap_compose::{Project, Remark};
+use scrap_compose::Project;
 use scrap_schema::api::SourceView;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
@@ -9,10 +9,6 @@ use crate::client::call::ApiCall;
 use crate::cmd::{Ctx, show};
 use crate::failure::{CommandFailure, Result};
 use crate::render::text::clean;
-
-async fn read(ctx: &Ctx, grain: &Name) -> Result<SourceView> {
-    ctx.client.get(&["grains", grain.as_str(), "source"]).await
-}
 
 /// Stores the files of a project that was applied. The application runs without them, so a failure is only a note.
 pub(crate) async fn store(ctx: &Ctx, project: &Project) {
@@ -28,23 +24,11 @@ pub(crate) async fn store(ctx: &Ctx, project: &Project) {
     }
 }
 
-/// Adds a notice if the project replaces edits in the dashboard.
-pub(super) async fn note_edits(ctx: &Ctx, project: &mut Project) {
-    let Ok(SourceView { edited: true, by, at, .. }) = read(ctx, &project.name).await else {
-        return;
-    };
-    let (name, time) = (&project.name, ctx.clock().format_time(at));
-    let message = format!("these files replace the edit of {name} by {by} ({time})");
-    let hint = "the tab Compose of the dashboard can undo this";
-    let file = project.source.compose_files.first().cloned().unwrap_or_default();
-    project.notices.push(Remark::about(file, message, hint));
-}
-
 /// Runs `compose show`.
 pub(super) async fn show(ctx: &Ctx, grain: &Name, path: Option<&str>) -> Result<()> {
-    let mut view = read(ctx, grain).await?;
+    let mut view: SourceView = ctx.client.get(&["grains", grain.as_str(), "source"]).await?;
     if !view.current {
-        ctx.print.note(&format!("note: the services of {grain} were changed without these files"));
+        ctx.print.note(&format!("note: {grain} was also changed without these files"));
     }
     for (service, image) in &view.images {
         ctx.print.note(&clean(&format!("note: service {service} was updated to {image}")));

@@ -4,7 +4,7 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -40,12 +40,11 @@ impl Checkout {
         Ok(Self { root, temporary })
     }
 
-    /// Returns the id of the commit, or of one of its directories.
-    pub(super) async fn id(&self, path: Option<&Path>) -> Result<String> {
-        let object = path.map_or_else(|| "HEAD".to_owned(), |it| format!("HEAD:{}", it.display()));
+    /// Returns the id of the commit.
+    pub(super) async fn id(&self) -> Result<String> {
         let mut git = Command::new("git");
         git.arg("--git-dir").arg(self.temporary.path().join(".git"));
-        run(git.args(["rev-parse", "--verify", &object])).await
+        run(git.args(["rev-parse", "--verify", "HEAD"])).await
     }
 }
 

@@ -5,21 +5,20 @@
 //!
 //! **Never:** prune after an error, or start a stopped grain.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use scrap_schema::api::{GitReport, GrainView, MetadataView, OperationView};
+use scrap_schema::api::{GitReport, GrainView, MetadataView, OperationView, check_prune};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::operation::{OperationState, Phase};
 use scrap_schema::problem::{Code, Exit};
-use scrap_schema::spec::app::MountKind;
 use serde::Serialize;
 
 use super::checkout::Checkout;
 use crate::cli::FollowArgs;
 use crate::client::call::ApiCall;
-use crate::cmd::manifest::{self, Options, Sources};
+use crate::cmd::data::edited::CopiedOnce;
+use crate::cmd::manifest::{self, Options, Plan, Sources};
 use crate::cmd::names::Named;
 use crate::cmd::{Ctx, operation};
 use crate::failure::{CommandFailure, Result};
@@ -32,6 +31,8 @@ const MARK: &str = "git-definition";
 /// A grain or a volume of the commit.
 struct Definition {
     manifest: Manifest,
+    /// It also covers the bound files that the manifest does not depend on.
+    hash: String,
     sources: Sources,
 }
 
@@ -53,7 +54,7 @@ pub(super) async fn apply(
     checkout: &Checkout,
     last: GitReport,
 ) -> Result<GitReport> {
-    let commit = checkout.id(None).await?;
+    let commit = checkout.id().await?;
     let mut run = Run { ctx, report: GitReport { commit, retry: false, ..last } };
     let result = run.apply_all(args, checkout).await;
     run.record("the repository", result)?;
@@ -75,7 +76,8 @@ fn is_interrupted(grain: &GrainView) -> bool {
 
 fn is_temporary(failure: &CommandFailure) -> bool {
     if let CommandFailure::Problem { problem, .. } = failure {
-        return [Code::Busy, Code::Changed, Code::Timeout, Code::UnknownOutcome]
+        // A conflict ends when an operator changes the grain.
+        return [Code::Busy, Code::Changed, Code::Conflict, Code::Timeout, Code::UnknownOutcome]
             .contains(&problem.code);
     }
     // A failed pull is a local failure.
@@ -87,19 +89,12 @@ impl Run<'_> {
         let sources = Sources::read(self.ctx, &args.file, true, Some(&checkout.root))?;
         let (manifests, settings) =
             sources.manifests.into_iter().partition(|it| matches!(it.kind, ManifestKind::Grain(_)));
-        let (definitions, folders) = read(Sources { manifests, ..sources }, checkout).await?;
+        let definitions = read(Sources { manifests, ..sources })?;
         let grains: Vec<GrainView> = self.ctx.client.get(&["grains"]).await?;
         let removed = removed(&grains, &definitions, args.prune)?;
         // Until here, an error keeps the results of the previous commit.
         (self.report.failed, self.report.undone, self.report.notes) = Default::default();
-        for (folder, id) in folders {
-            if self.report.hashes.insert(folder.clone(), id.clone()).is_some_and(|it| it != id) {
-                self.report
-                    .notes
-                    .push(format!("{folder} has changed, but is copied only at its first use"));
-            }
-        }
-        for Definition { manifest, sources } in &definitions {
+        for Definition { manifest, sources, .. } in &definitions {
             let directory = sources.projects.first().map(|it| it.prefix.display().to_string());
             self.report
                 .directories
@@ -167,17 +162,15 @@ impl Run<'_> {
     }
 
     async fn apply_grain(&mut self, definition: &Definition) -> Result<()> {
-        let (ctx, Definition { manifest, sources }) = (self.ctx, definition);
+        let (ctx, Definition { manifest, hash, sources }) = (self.ctx, definition);
         let name = &manifest.metadata.name;
-        let (present, mark) =
-            (present_grain(ctx, manifest).await?, format!("{name} {}", hash(manifest)));
+        let (present, mark) = (present_grain(ctx, manifest).await?, format!("{name} {hash}"));
         let is_applied = present.as_ref().is_some_and(|it| {
             it.metadata.annotations.get(MARK) == Some(&mark) && !is_interrupted(it)
         });
         let options = Options {
             labels: [("source".to_owned(), "git".to_owned())].into(),
             annotations: [(MARK.to_owned(), mark)].into(),
-            replace: true,
             stopped: present.as_ref().is_some_and(|it| !it.spec.program().running),
             // An operator or another run can change the grain while images are pulled.
             check_index: Some(present.map_or(0, |it| it.metadata.modify_index)),
@@ -187,7 +180,7 @@ impl Run<'_> {
             match manifest::submit(ctx, sources, &options).await {
                 // The text contains the grain's log, which viewers of the report may not read.
                 Err(error @ CommandFailure::Operations { .. }) => drop(self.print(&error)),
-                result => return result,
+                result => return result.map(|differences| self.report.notes.extend(differences)),
             }
         }
         self.compare(name, sources, &Options { check_index: None, ..options }).await
@@ -203,7 +196,19 @@ impl Run<'_> {
             update =
                 operation::watch(ctx, vec![running], Some(operation::START_LIMIT)).await?.pop();
         }
-        let (plan, _) = manifest::plan(ctx, sources, options).await?;
+        let Plan { applied: plan, differences, .. } =
+            match manifest::plan(ctx, sources, options).await {
+                // The grain has this definition, and was changed afterwards.
+                Err(refusal)
+                    if refusal.has_code(Code::Conflict)
+                        || matches!(refusal, CommandFailure::Local { .. }) =>
+                {
+                    self.report.notes.push(refusal.to_string());
+                    return Ok(());
+                }
+                plan => plan?,
+            };
+        self.report.notes.extend(differences);
         let mut changes = plan.items.iter().flat_map(|it| &it.changes);
         let has_other_version = changes.any(|it| it.pointer.starts_with("/spec/app"));
         if let Some(update) =
@@ -221,39 +226,23 @@ impl Run<'_> {
     }
 }
 
-/// Returns the definitions, volumes first, and the ids of the directories that are copied only once.
-async fn read(
-    mut all: Sources,
-    checkout: &Checkout,
-) -> Result<(Vec<Definition>, BTreeMap<String, String>)> {
-    let (mut definitions, mut folders) = (Vec::new(), BTreeMap::new());
+/// Returns the definitions, volumes first.
+fn read(mut all: Sources) -> Result<Vec<Definition>> {
+    let mut definitions = Vec::new();
     all.manifests.sort_by_key(|it| it.kind.name() != "Volume");
     for manifest in all.manifests {
         let sources = Sources { manifests: vec![manifest.clone()], ..Sources::default() };
-        definitions.push(Definition { manifest, sources });
+        definitions.push(Definition { hash: hash(&manifest), manifest, sources });
     }
     for local in all.projects {
         let project = local.read(None)?;
-        for mount in project.app.services.values().flat_map(|it| &it.mounts) {
-            if mount.kind == MountKind::Folder
-                && !project.private.followed.contains(&mount.source)
-                && let Some(path) = mount.source.strip_prefix("_project/")
-                && let Ok(path) = local.folder.resolve(path)
-                && let Ok(path) = path.strip_prefix(&checkout.root)
-            {
-                folders.insert(
-                    format!("directory {}", path.display()),
-                    checkout.id(Some(path)).await?,
-                );
-            }
-        }
-        let manifest = local.portable(&project)?;
-        definitions.push(Definition {
-            manifest,
-            sources: Sources { projects: vec![local], ..Sources::default() },
-        });
+        let (manifest, files) =
+            (local.portable(&project)?, CopiedOnce::read(&local.folder, &project).hashes());
+        let hash = if files.is_empty() { hash(&manifest) } else { hash(&(&manifest, files)) };
+        let sources = Sources { projects: vec![local], ..Sources::default() };
+        definitions.push(Definition { manifest, hash, sources });
     }
-    Ok((definitions, folders))
+    Ok(definitions)
 }
 
 /// Returns what is left of a project. It can have become a link or a submodule, or its file can be misspelled.
@@ -279,21 +268,14 @@ fn removed<'a>(
     let is_removed =
         |it: &&GrainView| is_followed(&it.metadata) && !names.contains(&&it.metadata.name);
     let removed: Vec<_> = grains.iter().filter(is_removed).collect();
-    let Some(old) = removed.first().filter(|_| prune).map(|it| &it.metadata.name) else {
-        return Ok(removed);
-    };
-    let (message, way) =
-        match names.iter().find(|name| grains.iter().all(|it| it.metadata.name != ***name)) {
-            Some(new) => (
-                format!("the commit removes grain {old} and creates the empty grain {new}"),
-                format!("keep the data with `name: {old}` in the moved file"),
-            ),
-            None if names.is_empty() => {
-                ("the commit removes all grains".to_owned(), "revert it".to_owned())
-            }
-            None => return Ok(removed),
-        };
-    Err(CommandFailure::usage_with_hint(message, format!("{way}, or run `scrapctl rm {old}`")))
+    if prune {
+        let pruned: Vec<&Name> = removed.iter().map(|it| &it.metadata.name).collect();
+        let mut created = names.clone();
+        created.retain(|name| grains.iter().all(|it| it.metadata.name != **name));
+        check_prune(&pruned, &names, &created)
+            .map_err(|(message, hint)| CommandFailure::usage_with_hint(message, hint))?;
+    }
+    Ok(removed)
 }
 
 /// Returns a grain if it exists. Rejects one in the trash, which `apply` would replace with an empty grain.

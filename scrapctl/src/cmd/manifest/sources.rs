@@ -55,6 +55,7 @@ impl Sources {
         let grains =
             sources.manifests.iter().filter(|it| matches!(it.kind, ManifestKind::Grain(_)));
         let mut names = BTreeSet::from_iter(grains.map(|it| it.metadata.name.clone()));
+        let mut projects = Vec::new();
         // A file with a default name begins a project. Other files override the one before them.
         for group in composed.chunk_by(|_, (next, _)| stem(next) != "compose") {
             let files: Vec<PathBuf> = group.iter().map(|(name, _)| name.into()).collect();
@@ -62,8 +63,11 @@ impl Sources {
             if group.len() < composed.len() || checkout.is_some() {
                 project.prefix.extend(files.first().and_then(|it| it.parent()));
             }
+            projects.push((group.first().map_or("", |it| &it.0), project));
+        }
+        remove_included(&mut projects, &found);
+        for (file, project) in projects {
             if let Some(name) = project.name().ok().and_then(|it| names.replace(it)) {
-                let file = group.first().map_or("", |it| &it.0);
                 return Err(CommandFailure::usage_with_hint(
                     format!("`{file}` defines grain {name} a second time"),
                     "set another `name:` at its top",
@@ -80,6 +84,24 @@ impl Sources {
             NAME_EACH,
         ))
     }
+}
+
+/// Removes the projects that were found in a directory and are part of another one. Those that include each other
+/// stay, so that their error is reported.
+fn remove_included(projects: &mut Vec<(&str, LocalProject)>, found: &[PathBuf]) {
+    let resolve =
+        |local: &LocalProject, file: &str| local.folder.path.join(file).canonicalize().ok();
+    let parts = |(_, local): &(&str, LocalProject)| {
+        let files = scrap_compose::included_by(&local.names, &local.folder);
+        let files = BTreeSet::from_iter(files.iter().filter_map(|it| resolve(local, it)));
+        let own = resolve(local, local.names.first()?)?;
+        (!files.contains(&own)).then_some(files)
+    };
+    let included: BTreeSet<PathBuf> = projects.iter().filter_map(parts).flatten().collect();
+    projects.retain(|(file, local)| {
+        let own = local.names.first().and_then(|it| resolve(local, it));
+        !found.contains(&PathBuf::from(file)) || own.is_none_or(|it| !included.contains(&it))
+    });
 }
 
 /// Returns the place that a directory below a project would have in its grain.

@@ -1,8 +1,10 @@
 //! Schemas of manifests for the OpenAPI document, and failures for invalid manifests in requests.
 
 pub(crate) mod apply;
+pub(crate) mod history;
 pub(crate) mod merge;
 pub(crate) mod prepare;
+pub(crate) mod project;
 pub(crate) mod source;
 
 use std::borrow::Cow;

@@ -7,7 +7,7 @@ use scrap_schema::id::Name;
 
 use super::grains;
 use super::grains::actions::is_repeated;
-use super::manifests::source;
+use super::manifests::history;
 use crate::api::cluster::nodes;
 use crate::api::request::error::ApiResult;
 use crate::api::request::input::{ApiRequest, Named};
@@ -26,7 +26,7 @@ pub(crate) async fn rename_grain(api: Api, Named(name): Named, request: ApiReque
     })?;
     let command = Command::RenameGrain { grain, from: from.clone(), to: to.clone() };
     api.propose(&request, command).await?;
-    if let Err(error) = source::follow_rename(&api, &request, grain, &from, &to).await {
+    if let Err(error) = history::follow_rename(&api, &request, grain, &from, &to).await {
         tracing::warn!(?error, %from, "the compose project stays under the former name");
     }
     grains::show_id(&api, grain)

@@ -21,8 +21,6 @@ import { manifestOf } from '../text/manifest';
 import { ProxyForm } from './form';
 import { HOST_FILE, hostFile, type HostName, namesOf, portsOf, withNames } from './names';
 
-const NOT_IN_FILES = 'the compose files are outdated, so they do not get this change. An edit of them replaces it';
-
 async function reviewInSource(
   grain: Grain, source: Source, wanted: HostName[], review: Partial<Review>, network?: string,
 ): Promise<void> {
@@ -65,7 +63,7 @@ async function reviewName(name: string, proxy?: Grain, old?: HostName, next?: Ho
   const { apiVersion, kind, metadata: { labels, annotations } } = grain;
   const spec = withNames(grain.spec, wanted, network);
   const manifest = { apiVersion, kind, metadata: { name, labels, annotations }, spec };
-  const notices = [...(source ? [NOT_IN_FILES] : []), ...(followsGit(grain) ? [FOLLOWS_GIT] : [])];
+  const notices = followsGit(grain) ? [FOLLOWS_GIT] : [];
   await reviewPrepared({ manifests: [manifest], notices }, { command: applyCommand(manifestOf(manifest)), changes });
 }
 

@@ -10,9 +10,8 @@ import { isSame, textOf } from './draft';
 
 type Edit = Omit<SourceEdit, 'revision'>;
 
-export const OUTDATED = 'the services were changed without these files, for example in the manifest. '
-  + 'An edit of the files replaces that change';
-export const FOLLOWS_GIT = 'it follows a git repository. The next commit that changes it replaces your edit';
+export const OUTDATED = 'the application was also changed without these files, for example in the manifest';
+export const FOLLOWS_GIT = 'it follows a git repository. The next commit fails if it conflicts with your edit';
 
 export function followsGit({ metadata }: Grain): boolean {
   return 'git-definition' in (metadata.annotations ?? {});
@@ -102,7 +101,7 @@ export async function reviewEdit(grain: Grain, source: Source, edit: Edit, revie
     // The user has seen the notices about the stored files.
     sendEdit(name, source, {}, true).then((it) => it.notices, (): string[] => []),
   ]);
-  const warnings = [...(source.current ? [] : [OUTDATED]), ...(followsGit(grain) ? [FOLLOWS_GIT] : [])];
+  const warnings = followsGit(grain) ? [FOLLOWS_GIT] : [];
   const unused = await unusedVariables(name, source, edit, prepared.manifests);
   const notices = [...warnings, ...unused, ...prepared.notices.filter((it) => !known.includes(it))];
   let stored: unknown;

@@ -181,7 +181,7 @@ function Editor({ grain, source }: { grain: Grain; source: Source }) {
       <div class={`card bar ${isEdited ? 'sticky' : ''}`}>
         <div class="actions">
           {isEdited && <button type="button" class="btn" onClick={discard}>Discard my edits</button>}
-          <button type="button" class="btn main" disabled={isDisabled || (!isEdited && source.current)}
+          <button type="button" class="btn main" disabled={isDisabled || !isEdited}
             onClick={() => void run(review())}>Review…</button>
         </div>
       </div>

@@ -2,15 +2,20 @@
 //!
 //! **Never:** let a compose project read a file or a variable of the node.
 
+use scrap_compose::change::merge_without_history;
 use scrap_compose::source::{self, MAIN_FILE};
 use scrap_compose::{Project, Remark, is_compose};
-use scrap_schema::api::{PrepareBody, PreparedSecret, PreparedView, ProjectSource};
+use scrap_schema::api::{
+    AppliedProject, MergeMode, MergedView, PrepareBody, PreparedSecret, PreparedView, ProjectSource,
+};
 use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::problem::FieldError;
 use scrap_schema::strict::list;
 use scrap_schema::version::DaemonVersion;
 
+use super::history::History;
+use super::project::{conflict, merge_files};
 use crate::api::access::tokens::no_store;
 use crate::api::request::error::{ApiError, ApiResult, bad_manifest};
 use crate::api::request::input::ApiRequest;
@@ -70,16 +75,22 @@ fn from_compose(
     let read = |before| source::translate(&sent, before).map_err(|it| refusal(it, Some(MAIN_FILE)));
     let mut project = read(None)?;
     let present = present_grain(api, &project.name);
-    let before = present.as_ref().and_then(Manifest::app);
-    if before.is_some() {
-        project = read(before)?;
-    } else if present.is_some() {
+    if present.as_ref().is_some_and(|it| it.app().is_none()) {
         let detail = format!("grain {} exists, and is no application", project.name);
         return Err(bad_manifest(vec![
             FieldError::new("", detail).with_hint("choose another name"),
         ]));
     }
-    prepare_project(api, project, present.as_ref(), Some(MAIN_FILE))
+    let history =
+        present.map(|_| History::read_blocking(api, project.name.as_str())).transpose()?;
+    if let Some(history) = &history {
+        project = read(Some(&history.app))?;
+    }
+    let merge = |source: &ProjectSource| match &history {
+        Some(history) => merge_files(history, source, MergeMode::Merge),
+        None => merge_without_history(source, None, MergeMode::Merge).map_err(conflict),
+    };
+    prepare_project(api, project, history.as_ref().map(|it| &it.manifest), Some(MAIN_FILE), merge)
 }
 
 /// Returns what applies a translated project. `main` is the argument of [`refusal`].
@@ -88,6 +99,7 @@ pub(super) fn prepare_project(
     mut project: Project,
     present: Option<&Manifest>,
     main: Option<&str>,
+    merge: impl FnOnce(&ProjectSource) -> ApiResult<MergedView>,
 ) -> ApiResult<PreparedView> {
     let before = present.and_then(Manifest::app);
     project.without_copies("apply the project with `scrapctl`, which copies files of any size");
@@ -99,8 +111,12 @@ pub(super) fn prepare_project(
     }
     let mut notices = Vec::new();
     let network = default_network(api, &project, present, &mut notices)?;
-    let document = project.document(present, network.as_deref());
-    let mut manifests = parse("x-scrap", &document.to_string()).map_err(|errors| {
+    let definition = project.definition(present, network.as_deref());
+    project.source.applied = Some(AppliedProject { definition, ..AppliedProject::default() });
+    let merged = merge(&project.source)?;
+    project.source.applied = Some(merged.applied);
+    notices.extend(merged.notices);
+    let mut manifests = parse("x-scrap", &merged.manifest.to_string()).map_err(|errors| {
         let without_place = |it| FieldError { line: None, column: None, ..it };
         bad_manifest(errors.field_errors().into_iter().map(without_place).collect())
     })?;

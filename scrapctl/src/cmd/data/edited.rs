@@ -1,0 +1,278 @@
+//! Brings edits of the files in bound directories that were copied only once, such as a writable `./config`.
+//!
+//! **Invariant:** a file of the grain is replaced only while it has the content that was last applied.
+//!
+//! **Never:** remove a file, or copy from a directory in which a binary file has changed. It can be that of a database.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use scrap_compose::{Files as _, Project};
+use scrap_schema::api::file_type;
+use scrap_schema::id::Name;
+use scrap_schema::problem::Code;
+use scrap_schema::spec::app::MountKind;
+
+use crate::client::call::ApiCall;
+use crate::client::upload;
+use crate::cmd::Ctx;
+use crate::cmd::compose::Folder;
+use crate::failure::{CommandFailure, Result};
+
+/// Number of files of a project that are compared one by one. Their hashes are stored with the project.
+const FILES_MAX: usize = 500;
+/// Of a larger file, only the size and this beginning are compared.
+const FILE_BYTES_MAX: usize = 1 << 20;
+/// Number of files that a notice names.
+const NAMED_MAX: usize = 10;
+
+/// The hashes of files by their place below `/volumes`.
+pub(in crate::cmd) type Hashes = BTreeMap<String, String>;
+
+struct LocalFile {
+    path: PathBuf,
+    hash: String,
+    is_text: bool,
+}
+
+/// The files of the directories that were copied once, by the place of the directory and by their own.
+pub(in crate::cmd) struct CopiedOnce(BTreeMap<String, BTreeMap<String, LocalFile>>);
+
+/// What happens to an edited file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fate {
+    Copied,
+    CopiedBeside,
+    LeftOut,
+    Removed,
+}
+
+/// The edited files of a project.
+#[derive(Default)]
+pub(in crate::cmd) struct Edits {
+    fates: BTreeMap<Fate, Vec<String>>,
+    /// The hashes with which the next change is compared.
+    hashes: Hashes,
+}
+
+fn hash(content: &[u8]) -> String {
+    format!("{:.12}", blake3::hash(content).to_hex())
+}
+
+/// Unless `is_dry`, copies the edited files of a project to a grain that has its data. Records their hashes.
+pub(in crate::cmd) async fn deliver(
+    ctx: &Ctx,
+    folder: &Folder,
+    project: &mut Project,
+    has_data: bool,
+    is_dry: bool,
+) -> Edits {
+    let files = CopiedOnce::read(folder, project);
+    let last = project.source.applied.as_ref().and_then(|it| it.copied.as_ref());
+    let edits = match has_data {
+        true => files.deliver(ctx, project, last, is_dry).await,
+        false => Edits { hashes: files.hashes(), ..Edits::default() },
+    };
+    project.source.applied.iter_mut().for_each(|it| it.copied = Some(edits.hashes.clone()));
+    edits
+}
+
+impl LocalFile {
+    fn read(path: PathBuf, size: u64) -> Option<Self> {
+        let mut content = Vec::new();
+        let file = std::fs::File::open(&path).ok()?;
+        file.take(FILE_BYTES_MAX as u64).read_to_end(&mut content).ok()?;
+        let is_whole = content.len() as u64 == size;
+        let is_text = is_whole && !content.contains(&0) && str::from_utf8(&content).is_ok();
+        let hash = if is_whole { hash(&content) } else { format!("{}-{size}", hash(&content)) };
+        Some(Self { path, hash, is_text })
+    }
+}
+
+/// Returns the readable files below a path, the shallow ones first, and whether these are all. It follows no link.
+fn read_tree(top: (String, PathBuf), limit: usize) -> (BTreeMap<String, LocalFile>, bool) {
+    let (mut files, mut pending) = (BTreeMap::new(), VecDeque::from([top]));
+    for _ in 0..limit * 4 {
+        let Some((place, path)) = pending.pop_front_if(|_| files.len() < limit) else { break };
+        let Ok(about) = path.symlink_metadata() else { continue };
+        if about.is_file() {
+            files.extend(LocalFile::read(path, about.len()).map(|file| (place, file)));
+        } else if about.is_dir() && !path.ends_with(".git") {
+            let entries = path.read_dir().into_iter().flatten().flatten();
+            let names: BTreeSet<_> =
+                entries.filter_map(|it| it.file_name().into_string().ok()).collect();
+            pending.extend(names.iter().map(|it| (format!("{place}/{it}"), path.join(it))));
+        }
+    }
+    (files, pending.is_empty())
+}
+
+impl CopiedOnce {
+    pub(in crate::cmd) fn read(folder: &Folder, project: &Project) -> Self {
+        let mounts = project.app.services.values().flat_map(|it| &it.mounts);
+        let bound = mounts.filter(|it| it.kind == MountKind::Folder).map(|it| &it.source);
+        let mut places = BTreeSet::from_iter(bound.filter(|it| !project.private.is_followed(it)));
+        let all = places.clone();
+        places
+            .retain(|it| !all.iter().any(|outer| outer != it && Path::new(it).starts_with(outer)));
+        let limit = FILES_MAX / places.len().max(1);
+        let read = |place: &String| {
+            let relative = Path::new(place).strip_prefix("_project").ok()?.to_str()?;
+            let path = folder.resolve(relative).ok()?.canonicalize().ok()?;
+            if folder.outer_link(relative).is_some() {
+                return None;
+            }
+            let (mut files, is_complete) = read_tree((place.clone(), path.clone()), limit);
+            // The directory itself stands for its other files.
+            if let Some(hash) = (!is_complete).then(|| folder.hash(relative)).flatten() {
+                files.insert(format!("{place}/"), LocalFile { path, hash, is_text: false });
+            }
+            (!files.is_empty()).then(|| (place.clone(), files))
+        };
+        Self(places.into_iter().filter_map(read).collect())
+    }
+
+    pub(in crate::cmd) fn hashes(&self) -> Hashes {
+        self.0.values().flatten().map(|(place, it)| (place.clone(), it.hash.clone())).collect()
+    }
+
+    /// Finds the files that have changed since `last`, and copies them unless `is_dry`. Without `last`, it only names
+    /// those that differ in the grain.
+    async fn deliver(
+        &self,
+        ctx: &Ctx,
+        project: &Project,
+        last: Option<&Hashes>,
+        is_dry: bool,
+    ) -> Edits {
+        let mut edits = Edits { hashes: last.cloned().unwrap_or_default(), ..Edits::default() };
+        for (top, files) in &self.0 {
+            let is_inside = |place: &String, _: &mut String| Path::new(place).starts_with(top);
+            let old: Hashes = edits.hashes.extract_if(.., is_inside).collect();
+            edits.hashes.extend(files.iter().map(|(place, it)| (place.clone(), it.hash.clone())));
+            if project.bound.iter().any(|it| it.source == *top) {
+                continue;
+            }
+            let summary = format!("{top}/");
+            let changed = || files.iter().filter(|(place, it)| old.get(*place) != Some(&it.hash));
+            let is_in_use = changed().any(|(place, it)| !it.is_text && *place != summary);
+            for (place, file) in changed() {
+                let fate = match last {
+                    None if !file.is_text => Ok(None),
+                    None => {
+                        let present = hash_in_grain(ctx, &project.name, place).await;
+                        Ok(present
+                            .is_ok_and(|it| it != Some(file.hash.clone()))
+                            .then_some(Fate::LeftOut))
+                    }
+                    Some(_) if is_in_use || !file.is_text => Ok(Some(Fate::LeftOut)),
+                    Some(_) => {
+                        copy(ctx, (&project.name, place), file, old.get(place), is_dry).await
+                    }
+                };
+                if fate.is_err() {
+                    // The next change tries it again.
+                    edits.hashes.remove(place);
+                    edits.hashes.extend(old.get(place).map(|it| (place.clone(), it.clone())));
+                }
+                edits.add(fate.unwrap_or(Some(Fate::LeftOut)), place);
+            }
+            if !files.contains_key(&summary) {
+                let removed = old.keys().filter(|it| !files.contains_key(*it) && **it != summary);
+                removed.for_each(|place| edits.add(Some(Fate::Removed), place));
+            }
+        }
+        edits
+    }
+}
+
+/// Copies a file whose previous version had the hash `last`. Returns `None` if the grain has it already.
+async fn copy(
+    ctx: &Ctx,
+    (grain, place): (&Name, &str),
+    file: &LocalFile,
+    last: Option<&String>,
+    is_dry: bool,
+) -> Result<Option<Fate>> {
+    let present = hash_in_grain(ctx, grain, place).await?;
+    let (fate, suffix) = match present.as_ref() {
+        Some(present) if *present == file.hash => return Ok(None),
+        present if present == last || present.is_none() => (Fate::Copied, ""),
+        Some(_) | None => (Fate::CopiedBeside, ".new"),
+    };
+    if !is_dry {
+        let about =
+            file.path.metadata().map_err(|it| CommandFailure::unreadable(&file.path, it))?;
+        // A replaced file keeps its mode.
+        let is_new = present.is_none() || fate == Fate::CopiedBeside;
+        let mode = is_new.then(|| about.permissions().mode() & 0o777);
+        let call = ApiCall::post(&["grains", grain.as_str(), "upload"]);
+        let call = call.query("path", format!("/volumes/{place}{suffix}"));
+        let content = upload::file(file.path.clone(), std::sync::Arc::default());
+        ctx.client.send(&call.streamed_as(file_type(mode), content)).await?;
+    }
+    Ok(Some(fate))
+}
+
+/// Returns the hash of a file of a grain, if it exists.
+async fn hash_in_grain(ctx: &Ctx, grain: &Name, place: &str) -> Result<Option<String>> {
+    let call = ApiCall::get(&["grains", grain.as_str(), "download"]);
+    let call = call.query("path", format!("/volumes/{place}"));
+    let mut response =
+        match ctx.client.open(&call.header("accept", "application/octet-stream")).await {
+            Err(failure) if failure.has_code(Code::NotFound) => return Ok(None),
+            opened => opened?,
+        };
+    let cut =
+        |error| CommandFailure::local(format!("cannot read {grain}:/volumes/{place}: {error}"));
+    let mut content = Vec::new();
+    while content.len() <= FILE_BYTES_MAX
+        && let Some(piece) = response.chunk().await.map_err(cut)?
+    {
+        content.extend(piece);
+    }
+    Ok(Some(hash(&content)))
+}
+
+impl Edits {
+    fn add(&mut self, fate: Option<Fate>, place: &str) {
+        if let Some(fate) = fate {
+            self.fates.entry(fate).or_default().push(place.to_owned());
+        }
+    }
+
+    /// Returns the places of the edited files, each with whether it was removed.
+    pub(in crate::cmd) fn places(&self) -> impl Iterator<Item = (&String, bool)> {
+        self.fates.iter().flat_map(|(fate, all)| all.iter().map(|it| (it, *fate == Fate::Removed)))
+    }
+
+    /// Returns whether the grain gets a file.
+    pub(in crate::cmd) fn has_copies(&self) -> bool {
+        self.fates.keys().any(|it| *it <= Fate::CopiedBeside)
+    }
+
+    /// Names the edits that do not reach the services.
+    pub(in crate::cmd) fn notices(&self, grain: &Name) -> Vec<String> {
+        let notice = |(fate, places): (&Fate, &Vec<String>)| {
+            let names = places.iter().take(NAMED_MAX).map(|it| it.trim_start_matches("_project/"));
+            let more = if places.len() > NAMED_MAX { ", and more" } else { "" };
+            let names = scrap_schema::strict::list(names) + more;
+            let top = format!("{grain}:/volumes/_project");
+            match fate {
+                Fate::Copied => None,
+                Fate::CopiedBeside => Some(format!(
+                    "grain {grain} has changed these files too, so yours get the suffix `.new`: {names}"
+                )),
+                Fate::LeftOut => Some(format!(
+                    "grain {grain} keeps its own version of {names}; to replace one: scrapctl push FILE {top}/FILE"
+                )),
+                Fate::Removed => Some(format!(
+                    "grain {grain} keeps {names}, which you have removed; to remove one: scrapctl files rm {top}/FILE"
+                )),
+            }
+        };
+        self.fates.iter().filter_map(notice).collect()
+    }
+}
