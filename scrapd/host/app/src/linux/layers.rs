@@ -18,7 +18,7 @@ use scrap_schema::spec::app::{
 
 use super::image::{Image, resolve};
 use super::output::log;
-use super::{Context as _, Result, folder_of, volumes};
+use super::{Context as _, Result, SECRETS, folder_of, volumes};
 use crate::{Plan, SCRATCH};
 
 mod definition;
@@ -88,6 +88,7 @@ pub(super) fn mount_all<'a>(
         }
         .cannot(&work)?;
         mark_as_container(&image);
+        remove_mount_points_of_secrets(&image);
         if plan.app.incoming.is_none() {
             unpack_imported(name).cannot(format_args!("unpack the imported files of `{name}`"))?;
         }
@@ -118,6 +119,16 @@ fn plain_directory(root: &Path, path: &str) -> Option<PathBuf> {
 fn mark_as_container(image: &Image) {
     let _ = File::create_new(image.root.join(".dockerenv"));
     let _ = image.resolve_in_root("/etc").map(|etc| symlink("/proc/mounts", etc.join("mtab")));
+}
+
+/// A secret that the service has lost would otherwise remain as an empty file.
+fn remove_mount_points_of_secrets(image: &Image) {
+    let entries = image.resolve_in_root(SECRETS).and_then(|it| fs::read_dir(it).ok());
+    for entry in entries.into_iter().flatten().flatten() {
+        if entry.metadata().is_ok_and(|it| it.is_file() && it.len() == 0) {
+            let _is_read_only = fs::remove_file(entry.path());
+        }
+    }
 }
 
 fn imported_layer(name: &str) -> io::Result<PathBuf> {

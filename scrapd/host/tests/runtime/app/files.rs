@@ -9,6 +9,7 @@ use super::*;
 mod contained_tests {
     super::contained! {
         layer_is_kept_until_the_definition_changes
+        removed_secret_leaves_no_file_in_the_layer
         temporary_files_stay_on_the_node_within_their_limit
         new_mounts_start_with_the_files_of_the_layer
         layer_of_the_last_release_moves_into_the_dataset
@@ -48,6 +49,19 @@ async fn layer_is_kept_until_the_definition_changes() {
     assert_eq!(starts(&bench, 2).await, ["xxx", "xx"]);
     assert!(!bench.path("images/root-a/starts").exists());
     assert!(!bench.log().await.contains("gets a copy"));
+}
+
+async fn removed_secret_leaves_no_file_in_the_layer() {
+    let mut bench = AppBench::new(json!({"one": {"command": script(IDLE)}})).await;
+    fs::write(bench.path("secrets/word"), "sesame").unwrap();
+    bench.plan.secrets.push("word".to_owned());
+    bench.start_and_wait(1).await;
+    bench.shell("one", "cat /run/secrets/word >/kept").await;
+    bench.stop().await;
+    bench.plan.secrets.clear();
+    bench.start_and_wait(1).await;
+    assert_eq!(bench.shell("one", "test ! -e /run/secrets/word && cat /kept").await, "sesame");
+    bench.stop().await;
 }
 
 async fn temporary_files_stay_on_the_node_within_their_limit() {

@@ -12,7 +12,7 @@ use super::short_hash;
 use crate::Plan;
 use crate::linux::Result;
 
-/// The image and the settings with which a service has written a layer. It omits ports, secrets and devices, so that a
+/// The image and the settings with which a service has written a layer. It omits networks, secrets and devices, so that a
 /// restore that does not bring them back keeps the layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Definition {
@@ -33,9 +33,9 @@ impl Definition {
         let mounts = plan.mounts(name, service, &image).into_iter();
         let (shared, own): (Vec<_>, Vec<_>) = mounts.partition(|it| it.kind == MountKind::Shared);
         // The source of a bound file can change with its content.
-        let own = own.iter().map(|it| {
-            json!([it.target, Some(&it.source).filter(|_| it.kind == MountKind::Volume)])
-        });
+        let own = own
+            .iter()
+            .map(|it| json!([it.target, (it.kind == MountKind::Volume).then_some(&it.source)]));
         let settings = json!([process_settings(service, values), Vec::from_iter(own)]);
         Ok(Self {
             image: service.digest.clone().unwrap_or_else(|| service.image.clone()),
@@ -66,7 +66,6 @@ fn process_settings(service: &Service, values: &PrivateValues) -> Value {
         service.user,
         service.groups,
         service.working_dir,
-        service.network.hostname,
         service.process.read_only,
     ])
 }
@@ -92,7 +91,7 @@ mod tests {
         let stored = json!({
             "image": "web",
             "files": "868f90a88659f27ea056feae804e3526",
-            "settings": "fae1ad193e16e09f675a6b46182cccb4",
+            "settings": "bd01c54be3fcfedafc96cc94fc2b5642",
             "shared": [],
         });
         assert_eq!(json!(definition(service, "one")), stored);
