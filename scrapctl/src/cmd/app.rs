@@ -104,11 +104,11 @@ pub(super) async fn require_no_older_image(ctx: &Ctx, manifest: &Manifest) -> Re
     scrap_compose::change::require_no_older_image(name, app, running, &[]).map_err(compose::refused)
 }
 
-/// Returns whether a node of the cluster is older than version 0.1.7.
-pub(super) async fn has_older_nodes(ctx: &Ctx) -> Result<bool> {
+/// Returns whether a node of the cluster is older than a version.
+pub(super) async fn has_older_nodes(ctx: &Ctx, than: DaemonVersion) -> Result<bool> {
     let nodes: Vec<NodeView> = ctx.client.get(&["nodes"]).await?;
     let mut versions = nodes.iter().map(|node| DaemonVersion::parse(&node.status.facts.version));
-    Ok(versions.any(|version| version < Some(DaemonVersion::V0_1_7)))
+    Ok(versions.any(|version| version < Some(than)))
 }
 
 /// Returns the only network of the cluster besides `except`. `hint` states how the user chooses one of several.

@@ -10,6 +10,7 @@ use scrap_schema::id::Name;
 use scrap_schema::manifest::Manifest;
 use scrap_schema::problem::{Code, Exit, FieldError};
 use scrap_schema::spec::app::App;
+use scrap_schema::version::DaemonVersion;
 use serde::Serialize;
 use serde_json::json;
 
@@ -223,7 +224,7 @@ pub(super) async fn merge(
     present: Option<&Manifest>,
     mode: MergeMode,
 ) -> Result<Merged> {
-    if app::has_older_nodes(ctx).await? {
+    if app::has_older_nodes(ctx, DaemonVersion::V0_1_7).await? {
         project.for_older_nodes();
         project.without_copies("upgrade all nodes to version 0.1.7");
     }

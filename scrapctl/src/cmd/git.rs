@@ -3,6 +3,7 @@
 //! **Invariant:** a run keeps no state on its machine, so any other machine can continue after it was killed.
 
 use scrap_schema::api::{ApiInfo, ClusterView, GitReport};
+use scrap_schema::version::DaemonVersion;
 
 use super::{Ctx, app, exit_status};
 use crate::cli::FollowArgs;
@@ -28,7 +29,7 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
         note_if_verbose("this node is not the leader, so it fetches nothing");
         return Ok(());
     }
-    if app::has_older_nodes(ctx).await? {
+    if app::has_older_nodes(ctx, DaemonVersion::V0_1_7).await? {
         let message = "cannot follow a branch: a node is older than version 0.1.7";
         return Err(CommandFailure::local_with_hint(
             message,

@@ -13,6 +13,7 @@ use scrap_schema::image::ImageReference;
 use scrap_schema::manifest::{Manifest, ManifestKind};
 use scrap_schema::problem::Code;
 use scrap_schema::spec::app::App;
+use scrap_schema::version::DaemonVersion;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -40,8 +41,8 @@ pub(super) async fn import(ctx: &Ctx, args: &ImportProjectArgs) -> Result<()> {
     let mut source = Source::find(wanted, args.name.as_ref())?;
     let name = source.local.name()?;
     let mut journal = Journal::open(wanted)?;
-    if app::has_older_nodes(ctx).await? {
-        let message = "an import needs version 0.1.7 on all nodes";
+    if app::has_older_nodes(ctx, DaemonVersion::V0_1_8).await? {
+        let message = "an import needs version 0.1.8 on all nodes";
         return Err(CommandFailure::local_with_hint(
             message,
             "`scrapctl cluster` lists those to upgrade",

@@ -14,6 +14,7 @@ use scrap_schema::spec::app::{
 };
 use scrap_schema::spec::{Amounts, Ingress, Protocol, Resources, Template, VolumeMount};
 use scrap_schema::unit::{Bytes, MilliCpu};
+use scrap_schema::version::DaemonVersion;
 use serde_json::{Value, json};
 
 use super::names::POLICY;
@@ -203,7 +204,7 @@ async fn image_manifest(
 /// Sets the sizes of an application that the options lack: to `auto`, which is zero, if all nodes support this.
 async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<()> {
     let lacks_size = args.cpu.is_none() || args.memory.is_none() || args.disk.is_none();
-    let is_fixed = lacks_size && app::has_older_nodes(ctx).await?;
+    let is_fixed = lacks_size && app::has_older_nodes(ctx, DaemonVersion::V0_1_7).await?;
     let default = if is_fixed { fixed_sizes(app) } else { Amounts::default() };
     let sizes = Amounts {
         cpu: *args.cpu.get_or_insert(default.cpu),
