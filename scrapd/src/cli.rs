@@ -181,7 +181,7 @@ async fn init(mut args: Init) -> anyhow::Result<()> {
         false => None,
     };
     let mut config = load(&args.config)?;
-    first_config::require_backends(&config, &args.config.config)?;
+    first_config::require_backends(config.role, &args.config.config)?;
     if let Some(preset) = args.timing_preset {
         config.timing = preset.timing();
     }
@@ -239,7 +239,7 @@ async fn join(mut args: Join) -> anyhow::Result<()> {
     };
     let config = load(&args.config)?;
     if !args.again {
-        first_config::require_backends(&config, &args.config.config)?;
+        first_config::require_backends(config.role, &args.config.config)?;
     }
     let encryption = setup::check_storage(&config, disk_key.as_ref()).await?;
     setup::join(&config, &invitation, limit, args.again, disk_key).await?;

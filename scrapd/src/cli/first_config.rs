@@ -11,11 +11,12 @@ use scrap_host::os::sys::paths::{DATA_DIR, RUN_DIR};
 use scrap_schema::api::InvitationView;
 use scrap_schema::id::Name;
 use scrap_schema::node::NodeRole;
+use scrap_schema::strict::decode_text;
 
 use super::args::MachineOptions;
 use super::setup::usage;
 use super::storage;
-use crate::config::{Config, DEFAULT_PATH, system_runtime};
+use crate::config::{DEFAULT_PATH, system_runtime};
 use crate::data_dir::write_whole;
 
 /// The settings of a new file.
@@ -117,12 +118,14 @@ pub(super) fn check_fits(options: &MachineOptions, invited: &InvitationView) -> 
 }
 
 /// Returns an error if the configuration of a new node gets a backend for evaluation without naming it.
-pub(super) fn require_backends(config: &Config, path: &Path) -> anyhow::Result<()> {
-    let (key, default, risk, safe) = match config.role {
-        NodeRole::Data | NodeRole::Storage if !config.host.names_datasets => {
+pub(super) fn require_backends(role: NodeRole, path: &Path) -> anyhow::Result<()> {
+    let file: toml::Table = decode_text(&std::fs::read(path)?)?.parse()?;
+    let lacks = |key: &str| file.get("host").and_then(|host| host.get(key)).is_none();
+    let (key, default, risk, safe) = match role {
+        NodeRole::Data | NodeRole::Storage if lacks("datasets") => {
             ("datasets", "dir", "snapshots would not be atomic", "zfs")
         }
-        NodeRole::Data if !config.host.names_runtime => {
+        NodeRole::Data if lacks("runtime") => {
             ("runtime", "process", "grains would run without isolation", system_runtime())
         }
         NodeRole::Data | NodeRole::Storage | NodeRole::Witness => return Ok(()),
@@ -281,7 +284,7 @@ peer = {peer}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{DatasetsBackend, RuntimeBackend};
+    use crate::config::{Config, DatasetsBackend, RuntimeBackend};
 
     #[test]
     fn new_configuration_is_valid_and_has_the_settings() {
@@ -312,8 +315,13 @@ mod tests {
             ("role = 'storage'\nhost.datasets = 'dir'", None),
             ("role = 'witness'", None),
         ] {
-            let config = Config::parse(&format!("data_dir = '/a'\nname = 'ada'\n{more}")).unwrap();
-            let refusal = require_backends(&config, Path::new("f")).err().map(|it| it.to_string());
+            let (file, text) = (
+                tempfile::NamedTempFile::new().unwrap(),
+                format!("data_dir = '/a'\nname = 'ada'\n{more}"),
+            );
+            std::fs::write(&file, &text).unwrap();
+            let role = Config::parse(&text).unwrap().role;
+            let refusal = require_backends(role, file.path()).err().map(|it| it.to_string());
             assert_eq!(refusal.as_ref().and_then(|it| it.split('`').nth(3)), missing, "{more}");
         }
     }

@@ -62,8 +62,8 @@ pub(super) struct AddressSection {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct HostSection {
-    pub(super) datasets: Option<DatasetsBackend>,
-    pub(super) runtime: Option<RuntimeBackend>,
+    pub(super) datasets: DatasetsBackend,
+    pub(super) runtime: RuntimeBackend,
     pub(super) keeper: Option<PathBuf>,
     pub(super) guard: Option<PathBuf>,
     pub(super) watchdog: Option<PathBuf>,

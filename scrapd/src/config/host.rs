@@ -21,10 +21,6 @@ const EMULATION: &str = "SCRAP_JAIL_EMULATION";
 const IS_LINUX: bool = cfg!(target_os = "linux");
 
 pub(super) fn host(file: &mut ConfigFile, faults: &mut Faults<'_>) -> HostConfig {
-    let (names_datasets, names_runtime) =
-        (file.host.datasets.is_some(), file.host.runtime.is_some());
-    let datasets = *file.host.datasets.get_or_insert_default();
-    let runtime = *file.host.runtime.get_or_insert_default();
     let (host, fence) = (&file.host, &file.fence);
     for (key, path) in [
         ("/host/keeper", host.keeper.as_ref()),
@@ -38,12 +34,10 @@ pub(super) fn host(file: &mut ConfigFile, faults: &mut Faults<'_>) -> HostConfig
     ] {
         faults.require_absolute(key, path);
     }
-    check_runtime(runtime, file.network.uplink.is_some(), faults);
+    check_runtime(host.runtime, file.network.uplink.is_some(), faults);
     HostConfig {
-        datasets,
-        runtime,
-        names_datasets,
-        names_runtime,
+        datasets: host.datasets,
+        runtime: host.runtime,
         keeper: host.keeper.clone(),
         guard: host.guard.clone(),
         watchdog: host.watchdog.clone(),
@@ -54,7 +48,7 @@ pub(super) fn host(file: &mut ConfigFile, faults: &mut Faults<'_>) -> HostConfig
 
 fn zfs(file: &mut ConfigFile, faults: &mut Faults<'_>) -> Option<ZfsConfig> {
     let host = &mut file.host;
-    if host.datasets != Some(DatasetsBackend::Zfs) {
+    if host.datasets != DatasetsBackend::Zfs {
         let hint = "set `datasets = \"zfs\"`, or remove this key";
         if host.dataset.is_some() {
             faults.add("/host/dataset", "only the `zfs` backend has a dataset", hint);

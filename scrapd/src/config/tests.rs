@@ -143,11 +143,10 @@ fn example_contains_the_real_defaults() {
         labels: Labels::new(),
         complete_text: accepted(SMALLEST).complete_text,
         reserve: Reserve::default(),
-        host: accepted(SMALLEST).host,
+        host: HostConfig { keeper: None, guard: None, watchdog: None, ..example.host.clone() },
         ..example.clone()
     };
     assert_eq!(plain, accepted(SMALLEST));
-    assert!(!example.host.names_datasets && !example.host.names_runtime);
     assert_eq!(example.reserve.cpu, Some(MilliCpu(2000)));
     assert_eq!(example.reserve.memory, Some(Bytes(1 << 30)));
 }

@@ -88,10 +88,6 @@ pub struct HostConfig {
     pub datasets: DatasetsBackend,
     /// The runtime of grains.
     pub runtime: RuntimeBackend,
-    /// Whether the file has the key `datasets`.
-    pub names_datasets: bool,
-    /// Whether the file has the key `runtime`.
-    pub names_runtime: bool,
     /// The program that supervises each grain. `None`: `scrap-keeper` in the folder of `scrapd`.
     pub keeper: Option<PathBuf>,
     /// The program that supervises the keepers. `None`: `scrap-guard` in the folder of `scrapd`.
