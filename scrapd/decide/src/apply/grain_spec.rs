@@ -74,6 +74,17 @@ fn changes_granted_access(grain: &Grain, spec: &GrainSpec) -> bool {
     }
 }
 
+fn changed_message(grain: &Grain, restarts: bool) -> String {
+    let name = &grain.name;
+    match (restarts && grain.should_run(), grain.is_free()) {
+        (true, true) => format!("grain {name} was changed and restarts to apply the change"),
+        (true, false) => {
+            format!("grain {name} was changed and restarts when its current operation has ended")
+        }
+        (false, _) => format!("grain {name} was changed"),
+    }
+}
+
 /// Like [`update`], without the children of a volume.
 fn update_one(
     change: &mut StateChange<'_>,
@@ -131,14 +142,7 @@ fn update_one(
     grain.former_volumes.extend(awaited);
     grain.modified = index;
     grain.needs_restart |= restarts;
-    let name = &grain.name;
-    let message = match (restarts && grain.should_run(), grain.is_free()) {
-        (true, true) => format!("grain {name} was changed and restarts to apply the change"),
-        (true, false) => {
-            format!("grain {name} was changed and restarts when its current operation has ended")
-        }
-        (false, _) => format!("grain {name} was changed"),
-    };
+    let message = changed_message(grain, restarts);
     change.emit_info(EventCode::GrainChanged, EventSubject::grain(id), message);
     let secret = replaced.app().and_then(|app| app.secret.clone());
     app_data::remove_unused_secrets(change, secret.as_slice());

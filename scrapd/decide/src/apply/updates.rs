@@ -80,19 +80,10 @@ pub(super) fn advance(
         }
         UpdateStep::Abort { operation, why } => {
             let errors = errors_of_new_digests(grain, &pending(operation)?.version, why);
-            let state = match change.operation(*operation)?.cancel_requested {
-                true => OperationState::Cancelled,
-                false => OperationState::Failed,
-            };
             if is_stopping {
                 change.grain_mut(id)?.stage = Stage::Stable;
             }
-            if state == OperationState::Failed
-                && change.cluster.all_run(Feature::UpdateErrors.since())
-            {
-                change.grain_mut(id)?.app.update_errors.extend(errors);
-            }
-            finish_with(change, *operation, state, format!("nothing was changed: {why}"))?;
+            abort(change, (id, *operation), errors, why)?;
         }
         UpdateStep::Stop { operation } if grain.stage == Stage::Stable => {
             pending(operation)?;
@@ -131,6 +122,23 @@ pub(super) fn advance(
         }
     }
     Ok(Outcome::Done)
+}
+
+/// Ends an update before its trial. `errors` are recorded unless a user has cancelled it.
+fn abort(
+    change: &mut StateChange<'_>,
+    (id, operation): (GrainId, OperationId),
+    errors: Vec<(String, String)>,
+    why: &str,
+) -> Result<(), Refusal> {
+    let state = match change.operation(operation)?.cancel_requested {
+        true => OperationState::Cancelled,
+        false => OperationState::Failed,
+    };
+    if state == OperationState::Failed && change.cluster.all_run(Feature::UpdateErrors.since()) {
+        change.grain_mut(id)?.app.update_errors.extend(errors);
+    }
+    finish_with(change, operation, state, format!("nothing was changed: {why}")).map(drop)
 }
 
 /// Returns an error for each service that gets another image of the same tag, as in a nightly update.
