@@ -122,7 +122,9 @@ async fn run_program(
         let ((), (), status) = tokio::join!(discard(stdout), discard(stderr), child.wait());
         match status.map_err(|error| error.to_string())? {
             status if status.success() => Ok(()),
-            status => Err(format!("{status}; for its output, run it with `scrapctl exec`")),
+            status => Err(format!(
+                "{status}; for its output, run it with `scrapctl exec GRAIN -- COMMAND`"
+            )),
         }
     };
     let ended = tokio::time::timeout(Duration::from_millis(program.timeout.ms()), run).await;

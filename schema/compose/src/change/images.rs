@@ -65,9 +65,10 @@ pub fn require_no_older_image(
         else {
             continue;
         };
-        let option = match reference(image).filter(|it| it.digest.is_none()).and_then(|it| it.tag) {
-            Some(tag) => format!("--service {other} --to {tag}"),
-            None => "-f FILE".to_owned(),
+        let command = match reference(image).filter(|it| it.digest.is_none()).and_then(|it| it.tag)
+        {
+            Some(tag) => format!("`scrapctl update {grain} --service {other} --to {tag}`"),
+            None => format!("`scrapctl update {grain} -f FILE`"),
         };
         return Err(Refused {
             message: format!(
@@ -76,7 +77,7 @@ pub fn require_no_older_image(
             ),
             hint: format!(
                 "write the newer image into the file, or first go back: together with the data by \
-                 `scrapctl update {grain} --undo`, or with the present data by `scrapctl update {grain} {option}`"
+                 `scrapctl update {grain} --undo`, or with the present data by {command}"
             ),
         });
     }

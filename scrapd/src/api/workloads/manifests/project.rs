@@ -83,7 +83,7 @@ pub(super) fn merge_files(
     if mode != MergeMode::Replace {
         let hint = format!(
             "copy the edit into your files from `scrapctl compose show {name}`, or discard it with \
-             `scrapctl apply --replace`"
+             `scrapctl apply --replace -f FILE`"
         );
         return Err(conflict(Refused { message, hint }));
     }
