@@ -29,7 +29,7 @@ type Labels<'n> = BTreeMap<String, (String, &'n Node)>;
 fn simple_hosts(rule: &str) -> Option<Vec<HostName>> {
     let mut hosts = Vec::new();
     for part in rule.split("||") {
-        for quoted in part.trim().strip_prefix("Host(")?.strip_suffix(')')?.split(',') {
+        for quoted in part.trim().strip_prefix("Host(")?.strip_suffix(")")?.split(',') {
             hosts.push(
                 quoted.trim().strip_prefix(['`', '"'])?.strip_suffix(['`', '"'])?.parse().ok()?,
             );

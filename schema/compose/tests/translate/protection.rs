@@ -25,7 +25,7 @@ fn unchanged_password_stays_in_the_spec_of_an_earlier_version() {
     let compose = with("environment: {DB_PASSWORD: hush}");
     let mut present = accepted(run(&compose, &[])).app;
     present.services.get_mut("a").unwrap().env.insert("DB_PASSWORD".into(), "hush".into());
-    assert!(accepted(replace(Some(&present), &compose, &[])).describes(&present));
+    assert_eq!(accepted(replace(Some(&present), &compose, &[])).app.services, present.services);
     let changed = accepted(replace(Some(&present), compose.replace("hush", "hush2"), &[]));
     assert_eq!(field(&changed, "/env/DB_PASSWORD"), "${_a_DB_PASSWORD}");
 }

@@ -73,7 +73,8 @@ async fn only_an_admin_gives_away_the_name_of_a_login_service() {
     let operator = token(&lab, "ops", "operator", json!({})).await;
     let apply = async |body: &Value| send_as(&lab, &operator, "POST", "/v1/apply", body).await;
     let grain = |name, rule: Value| {
-        let app = json!({"services": {"web": {"image": "web", "network": {"mode": "grain"}}}});
+        let web = json!({"image": "web", "digest": format!("sha256:{}", "0".repeat(64)), "network": {"mode": "grain"}});
+        let app = json!({"architecture": "x86_64", "services": {"web": web}});
         manifest("Grain", name, &json!({"app": app, "network": {"name": "lan"}, "ingress": [rule]}))
     };
     let network = manifest("Network", "lan", &json!({"v4": "10.9.0.1-10.9.0.9"}));
