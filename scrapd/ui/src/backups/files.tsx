@@ -3,7 +3,6 @@ import { Fragment } from 'preact';
 import { useLocation } from 'preact-iso';
 import { Action, done, type Report } from '../actions/action';
 import { api, ApiError, body, named, send, withQuery } from '../api/client';
-import { may } from '../api/roles';
 import { pause } from '../api/streams';
 import type { Grain, Schemas } from '../api/types';
 import { grains } from '../live/lists';
