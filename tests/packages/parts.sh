@@ -24,6 +24,7 @@ EVALUATION='--directories --no-isolation'
 
 # Runs the printed commands on a machine that has neither ZFS nor LXC.
 run_printed_commands_for_processes() {
+  # shellcheck disable=SC2001 # the pattern matches one line
   output=$(sed "s/^  scrapd init .*/  scrapd init $EVALUATION/" <<<"$output")
   run_printed_commands "$1"
 }
