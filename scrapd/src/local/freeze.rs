@@ -16,6 +16,7 @@ use scrap_schema::id::GrainId;
 use scrap_schema::snapshot::SnapshotName;
 use scrap_schema::time::Timestamp;
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Host, LocalNode};
 use crate::logging::chain;
@@ -35,13 +36,21 @@ pub(crate) async fn snapshot_all(
         return taking.await;
     }
     let frozen = join_all(requests.iter().map(|(grain, _)| freeze(local, *grain))).await;
-    let in_time = tokio::time::timeout(FREEZE_MAX, &mut taking).await;
-    let frozen = frozen.iter().flatten();
-    join_all(frozen.map(|(grain, _)| thaw(&local.host, *grain))).await;
-    match in_time {
+    let frozen: Vec<_> = frozen.into_iter().flatten().collect();
+    if frozen.is_empty() {
+        return taking.await;
+    }
+    let begin = Instant::now();
+    let in_time = timeout(FREEZE_MAX, &mut taking).await;
+    join_all(frozen.iter().map(|(grain, _)| thaw(&local.host, *grain))).await;
+    // The grains run for as long as they were frozen, also if the next snapshot is due at once.
+    let rest = sleep(begin.elapsed());
+    let taken = match in_time {
         Ok(taken) => taken,
         Err(_) => taking.await,
-    }
+    };
+    rest.await;
+    taken
 }
 
 /// Waits until no snapshot has frozen a grain, and prevents this until the result is dropped.
