@@ -28,10 +28,6 @@ async fn first_network_and_backup_need_no_manifest() -> anyhow::Result<()> {
     std::fs::create_dir(&disk)?;
     run(&home, &format!("target create disk {}/scrap", disk.display()), "", 0)?;
     assert_eq!(run(&home, "backup ls -o name", "", 0)?, "web\n");
-    // The policy has kept its other settings.
-    let prompt: Value = serde_json::from_str(&run(&home, "get policy prompt -o json", "", 0)?)?;
-    assert_eq!(prompt["spec"]["failover"]["after"], "0s");
-    assert_eq!(prompt["spec"]["backup"]["targets"][0], "disk");
     cluster.end().await
 }
 

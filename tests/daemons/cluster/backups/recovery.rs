@@ -18,7 +18,9 @@ async fn lost_cluster_is_recovered_from_its_target() -> anyhow::Result<()> {
     let (lost, _, repository) = start(1, folder.path(), "testEvery: 0s").await?;
     lost.api.send(&ApiRequest::new(Method::PUT, "/v1/secrets/db").bytes("hunter2")).await?;
     let with_secret = idle_grain("db", "test").replace("spec:\n", "spec:\n  secrets: [db]\n");
-    lost.api.apply(&(with_secret + "---\n" + &idle_grain("cache", "relaxed"))).await?;
+    let scratch = "{apiVersion: scrap/v1, kind: Policy, metadata: {name: scratch}, spec: {backup: {targets: []}}}";
+    let cache = idle_grain("cache", "scratch");
+    lost.api.apply(&format!("{scratch}\n---\n{with_secret}---\n{cache}")).await?;
     ctl(&lost, "wait grain/db --for running").await?;
     ctl(&lost, "token create laptop --role viewer").await?;
     ctl(&lost, "exec db -- touch row").await?;

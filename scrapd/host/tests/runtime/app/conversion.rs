@@ -35,7 +35,7 @@ async fn conversion_follows_the_entrypoint_and_skips_its_init_scripts() {
         json!({
             "command": script(ENTRYPOINT),
             "mounts": [{"kind": "volume", "source": "db", "target": "/pg"}],
-            "health": {"command": ["pg_isready"]},
+            "health": {"command": ["pg_isready"], "every": "100ms", "retries": 1000},
             "config": {"Env": env, "Volumes": {volume: {}}},
         })
     };
