@@ -56,9 +56,12 @@ async fn secrets_are_available_to_grains_and_never_on_disk() -> anyhow::Result<(
             .wait_for_grain(&name, "runs", |grain| grain.status.state == GrainState::Running)
             .await?;
         assert_eq!(running.status.node.map(|it| it.to_string()).as_deref(), Some(node.as_str()));
-        let processes = cluster.node(&node)?.grain_processes();
-        let folder = processes.iter().find_map(|process| process.env_variable("SCRAP_SECRETS"));
-        let file = Path::new(&folder.unwrap_or_default()).join("db");
+        // A process shows no environment while it executes its program.
+        let folder = wait_for(SOON, "the grain shows its environment", async || {
+            let processes = cluster.node(&node)?.grain_processes();
+            Ok(processes.iter().find_map(|process| process.env_variable("SCRAP_SECRETS")))
+        });
+        let file = Path::new(&folder.await?).join("db");
         assert_eq!(std::fs::read_to_string(&file)?, SECRET);
         assert!(!file.starts_with(cluster.root()));
 

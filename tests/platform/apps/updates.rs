@@ -16,7 +16,8 @@ printf '#!/bin/sh\necho damaged >/srv/notes.txt; timeout 3 busybox httpd "$@"; e
 chmod 755 httpd && umoci insert --image tags:1.37 --tag broken httpd /bin/httpd && push broken busybox:1.38
 umoci config --image tags:1.37 --tag good --config.env RELEASE=1.39 && push good busybox:1.39
 for major in 15 16; do
-  umoci config --image tags:1.37 --tag $major --config.env PG_MAJOR=$major && push $major postgres:$major
+  umoci config --image tags:1.37 --tag $major --config.env PG_MAJOR=$major --config.env PGDATA=/data/pg
+  push $major postgres:$major
 done"#;
 const MOVE_TAG: &str = "umoci config --image tags:1.37 --tag moved --config.env RELEASE=moved
 skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:moved docker://127.0.0.1:5000/library/busybox:1.37";
