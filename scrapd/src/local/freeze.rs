@@ -77,7 +77,11 @@ async fn freeze(local: &LocalNode, grain: GrainId) -> Option<(GrainId, OwnedMute
         let run = state.facts.runs.get(&grain);
         run.is_some_and(|it| it.up && it.stopping.is_none() && it.pause.is_none())
     });
-    if !runs || has_next_plan(&local.host.apps.folder(grain)) {
+    // The trial of a new version would count the time in which it cannot fail.
+    let on_trial = local
+        .consensus
+        .read(|cluster| cluster.grains.get(&grain).is_some_and(|it| it.app.present.on_trial));
+    if !runs || on_trial || has_next_plan(&local.host.apps.folder(grain)) {
         return None;
     }
     if let Err(error) = local.host.runtime.freeze(grain).await {
