@@ -90,9 +90,6 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
         "/dependsOn",
         "null",
     ),
-    ("umask: 0027", "/process/umask", "23"),
-    ("umask: '077'", "/process/umask", "63"),
-    ("networks: {default: {use_service_name_alias: false}}", "/network", "null"),
     ("\n|networks: {default: {enable_ipv6: false}}", "/network/ipv6", "false"),
     ("\n|networks: {default: {enable_ipv6: true}}", "/network/ipv6", "null"),
     ("cap_add: [NET_ADMIN]\n|networks: {default: {enable_ipv6: true}}", "/network/ipv6", "true"),
@@ -167,6 +164,13 @@ pub(crate) const TRANSLATIONS: &[(&str, &str, &str)] = &[
         "/env",
         r#"{"A":"1","B":"2"}"#,
     ),
+];
+
+/// The same for keys that Docker Compose 5.5 does not have, so it cannot judge them.
+pub(crate) const NEWER_TRANSLATIONS: &[(&str, &str, &str)] = &[
+    ("umask: 0027", "/process/umask", "23"),
+    ("umask: '077'", "/process/umask", "63"),
+    ("networks: {default: {use_service_name_alias: false}}", "/network", "null"),
 ];
 
 /// Keys, and a part of the only error. It is in line 4.

@@ -25,7 +25,7 @@ mod routes;
 mod shared;
 mod source;
 
-use cases::{REFUSALS, TRANSLATIONS};
+use cases::{NEWER_TRANSLATIONS, REFUSALS, TRANSLATIONS};
 
 /// Files by path. A path that begins with `$` is a variable of the process, and one that ends in `/` is a directory.
 struct Memory(BTreeMap<String, Vec<u8>>);
@@ -93,7 +93,7 @@ fn expanded(project: &Project, text: &str) -> String {
 
 #[test]
 fn keys_are_translated() {
-    for (keys, pointer, expected) in TRANSLATIONS {
+    for (keys, pointer, expected) in TRANSLATIONS.iter().chain(NEWER_TRANSLATIONS) {
         let project = accepted(run(with(keys), &[("$PWD", "/home/ada/photos")]));
         let expected: Value = serde_json::from_str(expected).unwrap();
         assert_eq!(field(&project, pointer), expected, "{keys}");
