@@ -18,11 +18,12 @@ use scrap_schema::time::Timestamp;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::agent_state::handle::Handle;
 use super::{Host, LocalNode};
 use crate::logging::chain;
 
-/// The longest freeze. A large file that changes all the time would otherwise stop its grain most of the time. Programs
-/// that start in the grain, and a daemon that ends, wait longer than this.
+/// The longest freeze. A large file that changes all the time would otherwise stop its grain most of the time. A daemon
+/// that ends waits longer than this.
 const FREEZE_MAX: Duration = Duration::from_secs(3);
 
 /// Takes snapshots like `Datasets::snapshot_all`, and freezes their grains meanwhile if the backend needs this.
@@ -43,6 +44,7 @@ pub(crate) async fn snapshot_all(
     let begin = Instant::now();
     let in_time = timeout(FREEZE_MAX, &mut taking).await;
     join_all(frozen.iter().map(|(grain, _)| thaw(&local.host, *grain))).await;
+    drop(frozen);
     // The grains run for as long as they were frozen, also if the next snapshot is due at once.
     let rest = sleep(begin.elapsed());
     let taken = match in_time {
@@ -54,8 +56,8 @@ pub(crate) async fn snapshot_all(
 }
 
 /// Waits until no snapshot has frozen a grain, and prevents this until the result is dropped.
-pub(crate) async fn exclude(local: &LocalNode, grain: GrainId) -> OwnedMutexGuard<()> {
-    local.agent.turn(&format!("freeze {grain}")).lock_owned().await
+pub(crate) async fn exclude(agent: &Handle, grain: GrainId) -> OwnedMutexGuard<()> {
+    agent.turn(&format!("freeze {grain}")).lock_owned().await
 }
 
 /// Thaws a grain that an earlier daemon may have frozen for a snapshot.
@@ -72,7 +74,7 @@ fn needs_freeze(host: &Host) -> bool {
 }
 
 async fn freeze(local: &LocalNode, grain: GrainId) -> Option<(GrainId, OwnedMutexGuard<()>)> {
-    let lock = exclude(local, grain).await;
+    let lock = exclude(&local.agent, grain).await;
     let runs = local.agent.with(|state| {
         let run = state.facts.runs.get(&grain);
         run.is_some_and(|it| it.up && it.stopping.is_none() && it.pause.is_none())

@@ -30,7 +30,7 @@ pub(super) async fn pause(local: &Arc<LocalNode>, grain: GrainId, grace: Span) -
         next.spec = pending.version.applied_to(next.spec);
         apps::stage_next(local, &next, &shared::attach(local, &next).await?.devices).await?;
         // With the next plan in place, no further snapshot freezes or thaws the grain.
-        drop(freeze::exclude(local, grain).await);
+        drop(freeze::exclude(&local.agent, grain).await);
         run::deliver_secrets(local, &next).await?;
         local.agent.with(|state| {
             state.apply_update(Update::Stopping(grain, clock::wall()));

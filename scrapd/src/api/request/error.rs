@@ -448,9 +448,10 @@ pub(crate) fn from_runtime(error: &RuntimeError, name: &str) -> ApiError {
         RuntimeCause::Program { .. } => ApiError::new(Code::BadRequest, causes).hint(NO_PROGRAM),
         RuntimeCause::NoUser { .. } => ApiError::new(Code::BadRequest, causes).hint(NO_USER),
         RuntimeCause::NotPossible { .. } => ApiError::new(Code::BadRequest, causes),
-        RuntimeCause::NotReady { .. }
-        | RuntimeCause::StillAlive { .. }
-        | RuntimeCause::Io { .. } => {
+        RuntimeCause::NotReady { what, hint } => {
+            ApiError::internal(format!("grain `{name}`: {what}")).hint(hint.replace("GRAIN", name))
+        }
+        RuntimeCause::StillAlive { .. } | RuntimeCause::Io { .. } => {
             tracing::error!(grain = name, error = %causes, "runtime failed");
             ApiError::internal(causes)
         }

@@ -11,6 +11,7 @@ use super::proxy;
 use crate::api::access::forwarded_identity::HEADER_HOP;
 use crate::api::request::error::ApiError;
 use crate::api::request::state::{Api, find_grain};
+use crate::local::freeze;
 
 /// How long a request waits for a node that is offline. Its daemon can be running without a connection to the leader,
 /// and then its log shows the reason.
@@ -65,6 +66,8 @@ pub(crate) async fn route_to_owner(api: &Api, name: &str, request: Request) -> A
             .into());
     };
     if owner == api.daemon.me {
+        // No program starts in the grain while a snapshot freezes it.
+        drop(freeze::exclude(&api.daemon.agent, grain).await);
         return Ok((grain, name, request));
     }
     if api.is_offline(owner) {

@@ -52,7 +52,7 @@ impl Containers {
             if Instant::now() >= limit {
                 return Err(RuntimeCause::NotReady {
                     what: "the grain is frozen".to_owned(),
-                    hint: "try again when it is resumed".to_owned(),
+                    hint: "try again when its update or its snapshot has ended".to_owned(),
                 });
             }
             sleep(Duration::from_millis(20)).await;

@@ -176,7 +176,7 @@ impl TerminalSession {
 /// Returns the error for a session that cannot be opened.
 fn session_error(error: &RuntimeError, name: &str) -> ApiError {
     match &error.cause {
-        RuntimeCause::NotRunning => from_runtime(error, name),
+        RuntimeCause::NotRunning | RuntimeCause::NotReady { .. } => from_runtime(error, name),
         RuntimeCause::Program { program, source } => {
             let why = chain(source);
             let detail = format!("the program `{program}` of grain `{name}` cannot be run: {why}");
@@ -190,10 +190,7 @@ fn session_error(error: &RuntimeError, name: &str) -> ApiError {
             let detail = format!("grain `{name}` does not support this: {what}");
             ApiError::new(Code::Unsupported, detail).hint(hint.replace("GRAIN", name))
         }
-        RuntimeCause::NotReady { .. }
-        | RuntimeCause::Stale { .. }
-        | RuntimeCause::StillAlive { .. }
-        | RuntimeCause::Io { .. } => {
+        RuntimeCause::Stale { .. } | RuntimeCause::StillAlive { .. } | RuntimeCause::Io { .. } => {
             ApiError::internal(format!("cannot open a session in grain `{name}`: {}", chain(error)))
         }
     }
