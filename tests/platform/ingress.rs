@@ -35,7 +35,8 @@ services:
 ";
 
 async fn start() -> anyhow::Result<ProxyLab> {
-    let it = ProxyLab::start(LabSpec::default().option("--timing", "fast")).await?;
+    // The tests keep connections open, which a lease of a few seconds ends on a busy machine.
+    let it = ProxyLab::start(LabSpec::default()).await?;
     it.lab.apply(&policy(2)).await?;
     Ok(it)
 }
@@ -55,6 +56,10 @@ async fn names_keep_their_certificates_through_moves_and_failovers() -> anyhow::
     let wildcard = it.serial("labelled.home.test").await?;
     assert_eq!(it.serial("login.home.test").await?, wildcard);
     socket.ping().await?;
+
+    let layer = it.ctl("files proxy:/layers/traefik").await?;
+    assert_eq!(layer.split_whitespace().last(), Some("definition.json"), "{layer}");
+    assert!(!layer.contains("copy"), "{layer}");
 
     serve_clients(&it, &printed).await?;
     guard_names(&it).await?;

@@ -56,6 +56,7 @@ pub(super) fn prepare(local: &LocalNode, grain: GrainId, plan: &mut Plan) -> io:
     let read = |file: &str| stores::read(tree.as_ref()?, file);
     plan.guarded = traefik::configure(service, &image, &spec, &inside, read);
     plan.secret_variables = traefik::secret_variables(&spec);
+    plan.stateless = Some(PROXY_SERVICE.to_owned());
     plan.shared = vec![inside];
     if !std::mem::take(&mut plan.secrets).is_empty() {
         plan.shared.push(secrets::INSIDE.to_owned());

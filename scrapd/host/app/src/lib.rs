@@ -81,6 +81,9 @@ pub struct Plan {
     /// JSON files that a service overwrites in place, as paths below the volumes. Its start restores an incomplete one.
     #[serde(default)]
     pub guarded: Vec<String>,
+    /// The service that writes no data outside of its volumes. Its whole layer stays on the node.
+    #[serde(default)]
+    pub stateless: Option<String>,
     /// The volumes of the grain, which the container has below [`SHARED`].
     #[serde(default)]
     pub volumes: Vec<VolumeMount>,

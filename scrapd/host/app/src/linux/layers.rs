@@ -81,8 +81,8 @@ pub(super) fn mount_all<'a>(
             renewed.insert(name.as_str());
         }
         temporary.renew(&definition).cannot(&work)?;
-        match service.process.read_only {
-            // Only mount points are written.
+        // With `read_only`, only mount points are written.
+        match service.process.read_only || plan.stateless.as_ref() == Some(name) {
             true => temporary.mount(&image.files, &image.root),
             false => mount_writable(name, &image, &kept, &temporary),
         }
