@@ -1,4 +1,4 @@
-//! The folder with the images of this node and with the roots of its applications.
+//! The folder with the images of this node, the roots of its applications and the logs of its grains.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -18,6 +18,7 @@ use crate::config::Config;
 /// The default folder, in the data folder.
 pub(crate) const FOLDER: &str = "images";
 const GRAINS: &str = "grains";
+const LOGS: &str = "logs";
 const ROOTS: &str = "roots";
 const STORE: &str = "store";
 
@@ -45,9 +46,14 @@ impl AppFiles {
         config.host.images.clone().unwrap_or_else(|| config.data_dir.join(FOLDER))
     }
 
-    /// Deletes all images and temporary files of a node that runs no grain.
+    /// Returns the parent of the logs of grains. An encrypted node encrypts them with its images.
+    pub(crate) fn logs_of(config: &Config) -> PathBuf {
+        Self::folder_of(config).join(LOGS)
+    }
+
+    /// Deletes all images, logs and temporary files of a node that runs no grain.
     pub(crate) fn remove_all(folder: &Path) -> io::Result<()> {
-        let mut parts = [GRAINS, ROOTS, STORE].into_iter();
+        let mut parts = [GRAINS, LOGS, ROOTS, STORE].into_iter();
         parts.try_for_each(|part| ignore_not_found(fs::remove_dir_all(folder.join(part))))
     }
 

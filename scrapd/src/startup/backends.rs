@@ -361,6 +361,7 @@ async fn datasets(config: &Config, key: Option<&DiskKey>) -> anyhow::Result<AnyD
 }
 
 async fn runtime(config: &Config) -> anyhow::Result<AnyRuntime> {
+    let (run, logs) = (&config.run_dir, AppFiles::logs_of(config));
     Ok(match config.host.runtime {
         RuntimeBackend::Process => {
             if rustix::process::geteuid().is_root() {
@@ -368,11 +369,11 @@ async fn runtime(config: &Config) -> anyhow::Result<AnyRuntime> {
                     "grains of this node run as root without isolation: a user who can create, change or enter a grain controls this machine; use `runtime = \"lxc\"` or `\"jail\"` for everything that other users can reach"
                 );
             }
-            AnyRuntime::Process(ProcessRuntime::open(&config.run_dir, keeper(config)?).await?)
+            AnyRuntime::Process(ProcessRuntime::open(run, logs, keeper(config)?).await?)
         }
-        RuntimeBackend::Lxc => AnyRuntime::open_lxc(&config.run_dir, keeper(config)?).await?,
+        RuntimeBackend::Lxc => AnyRuntime::open_lxc(run, logs, keeper(config)?).await?,
         RuntimeBackend::Jail => {
-            AnyRuntime::Jail(JailRuntime::open(&config.run_dir, keeper(config)?).await?)
+            AnyRuntime::Jail(JailRuntime::open(run, logs, keeper(config)?).await?)
         }
         RuntimeBackend::Mem => AnyRuntime::Mem(MemRuntime::new()),
     })

@@ -47,11 +47,15 @@ impl AnyRuntime {
     ///
     /// # Errors
     /// Returns an error if this machine cannot run containers.
-    pub async fn open_lxc(run_dir: &Path, keeper_program: PathBuf) -> Result<Self, OpenError> {
+    pub async fn open_lxc(
+        run_dir: &Path,
+        logs: PathBuf,
+        keeper_program: PathBuf,
+    ) -> Result<Self, OpenError> {
         cfg_select! {
-            target_os = "linux" => Ok(Self::Lxc(LxcRuntime::open(run_dir, keeper_program).await?)),
+            target_os = "linux" => Ok(Self::Lxc(LxcRuntime::open(run_dir, logs, keeper_program).await?)),
             _ => {
-                let _ = (run_dir, keeper_program);
+                let _ = (run_dir, logs, keeper_program);
                 Err(OpenError::NotLinux)
             }
         }

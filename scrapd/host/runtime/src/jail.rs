@@ -57,11 +57,15 @@ impl JailRuntime {
     /// # Errors
     /// Returns an error if the path is too long for sockets, the keeper is missing, this process does not run as root,
     /// or a system call fails.
-    pub async fn open(run_dir: &Path, keeper_program: PathBuf) -> Result<Self, OpenError> {
+    pub async fn open(
+        run_dir: &Path,
+        logs: PathBuf,
+        keeper_program: PathBuf,
+    ) -> Result<Self, OpenError> {
         if !rustix::process::geteuid().is_root() {
             return Err(OpenError::NotRoot);
         }
-        let keepers = Keepers::open(run_dir, keeper_program).await?;
+        let keepers = Keepers::open(run_dir, logs, keeper_program).await?;
         let run = keepers.run.clone();
         let detect = move || Ok((cgroups::name_prefix(&run)?, resources::missing_feature()));
         let (prefix, missing_feature) =

@@ -109,7 +109,8 @@ fn create_keeper(order: KeeperOrder) -> Result<Keeper, StartReply> {
     let listener =
         UnixListener::bind(&socket).map_err(StartReply::failed("cannot listen on its socket"))?;
     listener.set_nonblocking(true).map_err(StartReply::failed("cannot listen on its socket"))?;
-    let log = LogWriter::open(&order.folder).map_err(StartReply::failed("cannot open the log"))?;
+    let log = LogWriter::open(&order.log).or_else(|_| LogWriter::open(&order.folder));
+    let log = log.map_err(StartReply::failed("cannot open the log"))?;
     let disk = Disk::start(&order.folder, order.epoch, log)
         .map_err(StartReply::failed("cannot start a thread"))?;
     // Raise the priority only now, so that the thread that writes the log keeps the ordinary one. Ignore errors:

@@ -1,7 +1,7 @@
 //! The daemon's side of the keepers: starts a keeper, finds it again by its record, sends it requests, and cleans up if
 //! it was killed. The runtimes that use this module define the program. It makes no decisions.
 //!
-//! Files: `<run>/<grain>/{keeper.json,lock,sock,log.<offset>,times.<offset>}`.
+//! Files: `<run>/<grain>/{keeper.json,lock,sock}` and `<logs>/<grain>/{log.<offset>,times.<offset>}`.
 //!
 //! **Invariant:** a grain never has two keepers, because a keeper holds the lock in the folder of its grain until it
 //! ends.
@@ -18,7 +18,7 @@ use thiserror::Error;
 
 use crate::keeper::lock;
 use crate::keeper::protocol::{self, InstanceRecord, KeeperRequest, KeeperStatus};
-use crate::{CauseResult, InstanceState, RuntimeCause, RuntimeError};
+use crate::{CauseResult, InstanceState, RuntimeCause, RuntimeError, log};
 
 pub(crate) mod call;
 pub(crate) mod exec;
@@ -40,6 +40,8 @@ pub(crate) type GrainLock = Arc<tokio::sync::Mutex<()>>;
 #[derive(Debug)]
 pub(crate) struct Keepers {
     pub(crate) run: PathBuf,
+    /// The parent of the logs, which outlast a reboot.
+    logs: PathBuf,
     pub(crate) keeper: PathBuf,
     boot: String,
     /// Prefix of the names of cgroups or jails. `None` if the grains are processes without isolation.
@@ -155,7 +157,11 @@ impl Keepers {
     ///
     /// # Errors
     /// If the path is too long for sockets, if the binary does not exist, or if the operating system returns an error.
-    pub(crate) async fn open(run_dir: &Path, keeper_program: PathBuf) -> Result<Self, OpenError> {
+    pub(crate) async fn open(
+        run_dir: &Path,
+        logs: PathBuf,
+        keeper_program: PathBuf,
+    ) -> Result<Self, OpenError> {
         tokio::fs::create_dir_all(run_dir).await.map_err(open_error("create", run_dir))?;
         let run = tokio::fs::canonicalize(run_dir).await.map_err(open_error("resolve", run_dir))?;
         let (length, limit) = (run.as_os_str().len(), SOCKET_MAX - SOCKET_REST);
@@ -167,7 +173,7 @@ impl Keepers {
         let keeper = keeper.ok_or(OpenError::NoKeeper { path: keeper_program })?;
         let what = "cannot read the boot id of this machine".to_owned();
         let boot = processes::boot_id().map_err(|source| OpenError::Io { what, source })?;
-        Ok(Self { run, keeper, boot, groups: None, locks: Mutex::default() })
+        Ok(Self { run, logs, keeper, boot, groups: None, locks: Mutex::default() })
     }
 
     /// Uses containers or jails: each grain gets a cgroup or a jail whose name begins with `prefix`.
@@ -183,6 +189,12 @@ impl Keepers {
 
     pub(crate) fn folder(&self, grain: GrainId) -> PathBuf {
         self.run.join(grain.to_string())
+    }
+
+    /// Returns the folder with the log of a grain. A log that has begun in the run directory continues there.
+    async fn log_folder(&self, grain: GrainId) -> CauseResult<PathBuf> {
+        let (run, lasting) = (self.folder(grain), self.logs.join(grain.to_string()));
+        blocking_step(ABORTED, move || Ok(if log::exists(&run) { run } else { lasting })).await
     }
 
     pub(crate) fn grain_lock(&self, grain: GrainId) -> GrainLock {

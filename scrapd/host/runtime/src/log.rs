@@ -50,6 +50,11 @@ fn part_offsets(folder: &Path) -> io::Result<Vec<u64>> {
     Ok(parts)
 }
 
+/// Returns whether a folder has a log.
+pub(crate) fn exists(folder: &Path) -> bool {
+    part_offsets(folder).is_ok_and(|parts| !parts.is_empty())
+}
+
 fn open_for_append(path: &Path) -> io::Result<File> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(path)
 }

@@ -99,12 +99,16 @@ impl LxcRuntime {
     /// # Errors
     /// Returns an error if the path is too long for sockets, the keeper or a program of LXC is missing, this process
     /// does not run as root, or a system call fails.
-    pub async fn open(run_dir: &Path, keeper_program: PathBuf) -> Result<Self, OpenError> {
+    pub async fn open(
+        run_dir: &Path,
+        logs: PathBuf,
+        keeper_program: PathBuf,
+    ) -> Result<Self, OpenError> {
         if !rustix::process::geteuid().is_root() {
             return Err(OpenError::NotRoot);
         }
         let tools = Arc::new(Tools::find()?);
-        let keepers = Keepers::open(run_dir, keeper_program).await?;
+        let keepers = Keepers::open(run_dir, logs, keeper_program).await?;
         let profile = apparmor::load_profile().await;
         let detected = cgroups::name_prefix(&keepers.run)
             .and_then(|groups| Ok((groups, cgroups::hierarchies()?)));

@@ -70,8 +70,12 @@ impl ProcessRuntime {
     ///
     /// # Errors
     /// If the path is too long for sockets, if the binary does not exist, or if the operating system returns an error.
-    pub async fn open(run_dir: &Path, keeper_program: PathBuf) -> Result<Self, OpenError> {
-        let keepers = Keepers::open(run_dir, keeper_program).await?;
+    pub async fn open(
+        run_dir: &Path,
+        logs: PathBuf,
+        keeper_program: PathBuf,
+    ) -> Result<Self, OpenError> {
+        let keepers = Keepers::open(run_dir, logs, keeper_program).await?;
         let run = keepers.run.clone();
         let detected = blocking(move || ProgramCgroups::detect(&run)).await;
         let cgroups = detected.map_err(open_error("read", &keepers.run))?;

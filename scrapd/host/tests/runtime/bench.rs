@@ -137,7 +137,7 @@ done";
 
 async fn open(root: &Path) -> ProcessRuntime {
     let keeper = crate::program("scrap-keeper");
-    ProcessRuntime::open(&root.join("run"), keeper).await.unwrap()
+    ProcessRuntime::open(&root.join("run"), root.join("logs"), keeper).await.unwrap()
 }
 
 impl Bench for ProcessBench {

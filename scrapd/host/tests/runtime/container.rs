@@ -87,7 +87,7 @@ pub(crate) fn make_system(data: &Path) {
 
 pub(crate) async fn open(root: &Path) -> LxcRuntime {
     let keeper = crate::program("scrap-keeper");
-    LxcRuntime::open(&root.join("run"), keeper).await.unwrap()
+    LxcRuntime::open(&root.join("run"), root.join("logs"), keeper).await.unwrap()
 }
 
 impl Bench for LxcBench {

@@ -45,7 +45,9 @@ pub(crate) struct JailBench {
 }
 
 async fn open(root: &Path) -> JailRuntime {
-    JailRuntime::open(&root.join("run"), crate::program("scrap-keeper")).await.unwrap()
+    JailRuntime::open(&root.join("run"), root.join("logs"), crate::program("scrap-keeper"))
+        .await
+        .unwrap()
 }
 
 impl Bench for JailBench {

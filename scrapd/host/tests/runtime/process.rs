@@ -179,11 +179,11 @@ async fn invalid_folder_or_keeper_is_reported() {
     let root = tempfile::tempdir().unwrap();
     let long = root.path().join("x".repeat(80));
     let keeper = crate::program("scrap-keeper");
-    let refused = ProcessRuntime::open(&long, keeper).await.unwrap_err();
+    let refused = ProcessRuntime::open(&long, long.clone(), keeper).await.unwrap_err();
     assert!(matches!(refused, OpenError::PathTooLong { .. }));
     let text = refused.to_string();
     assert!(text.contains("xxxx") && text.contains("/run/scrap"), "{text}");
     let missing = root.path().join("no-keeper");
-    let refused = ProcessRuntime::open(&root.path().join("run"), missing).await.unwrap_err();
+    let refused = ProcessRuntime::open(&root.path().join("run"), long, missing).await.unwrap_err();
     assert!(refused.to_string().contains("no-keeper"), "{refused}");
 }

@@ -24,8 +24,11 @@ pub(crate) struct KeeperOrder {
     pub(crate) env: BTreeMap<String, String>,
     /// Working directory of the program.
     pub(crate) data: PathBuf,
-    /// Folder for socket, record and log.
+    /// Folder for socket and record, and for the log if its own folder is unusable.
     pub(crate) folder: PathBuf,
+    /// Folder for the log.
+    #[serde(default)]
+    pub(crate) log: PathBuf,
     pub(crate) tag: String,
     pub(crate) deadline: Option<BootTime>,
     pub(crate) grace_ms: u64,

@@ -38,6 +38,9 @@ impl Keepers {
         let folder = self.folder(start.grain);
         run::split(&start.command).map_err(|source| program_failed(&[], source))?;
         make_folder(&folder).await?;
+        let log = self.log_folder(start.grain).await?;
+        // The keeper starts the program also if the disk has no room for the log.
+        let _ = make_folder(&log).await;
         let order = KeeperOrder {
             grain: start.grain,
             epoch: start.epoch,
@@ -46,6 +49,7 @@ impl Keepers {
             env: start.env,
             data: start.data,
             folder: folder.clone(),
+            log,
             deadline: start.deadline,
             grace_ms: start.grace.ms(),
             system,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use scrap_host_os::files::ignore_not_found;
+use scrap_host_os::files::{if_present, ignore_not_found};
 use scrap_host_os::processes::ContainerScope;
 use scrap_schema::id::GrainId;
 use scrap_schema::time::BootTime;
@@ -259,12 +259,10 @@ impl Keepers {
         tail: Option<u32>,
         limit: usize,
     ) -> CauseResult<LogChunk> {
-        if matches!(self.run_state(grain).await?, GrainRunState::Nothing) {
-            return Err(RuntimeCause::NotRunning);
-        }
-        let folder = self.folder(grain);
+        let folder = self.log_folder(grain).await?;
         let what = format!("cannot read the log in {}", folder.display());
-        blocking_step(&what, move || log::read(&folder, from, tail, limit)).await
+        let read = move || if_present(log::read(&folder, from, tail, limit));
+        blocking_step(&what, read).await?.ok_or(RuntimeCause::NotRunning)
     }
 
     /// See [`crate::Runtime::forget`]. The caller must hold the slot of the grain.
@@ -276,8 +274,10 @@ impl Keepers {
                 return Err(RuntimeCause::StillAlive { left });
             }
         }
-        let folder = self.folder(grain);
-        let removed = ignore_not_found(tokio::fs::remove_dir_all(&folder).await);
-        removed.map_err(|error| io_cause(format!("cannot remove {}", folder.display()), error))
+        for folder in [self.logs.join(grain.to_string()), self.folder(grain)] {
+            ignore_not_found(tokio::fs::remove_dir_all(&folder).await)
+                .map_err(|error| io_cause(format!("cannot remove {}", folder.display()), error))?;
+        }
+        Ok(())
     }
 }

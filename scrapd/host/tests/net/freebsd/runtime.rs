@@ -80,7 +80,8 @@ impl Node {
         let tests = std::env::current_exe().unwrap();
         let mut candidates = tests.ancestors().map(|folder| folder.join("scrap-keeper"));
         let keeper = candidates.find(|path| path.is_file()).unwrap();
-        let runtime = JailRuntime::open(&folder.path().join("run"), keeper).await.unwrap();
+        let [run, logs] = ["run", "logs"].map(|it| folder.path().join(it));
+        let runtime = JailRuntime::open(&run, logs, keeper).await.unwrap();
         let forwarding = run(&format!("sysctl -e {FORWARDING}"));
         let uplink = run("ifconfig epair create").trim().to_owned();
         let (table, memory) = ("scrap".to_owned(), folder.path().join("network.json"));

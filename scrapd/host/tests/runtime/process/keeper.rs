@@ -111,6 +111,29 @@ async fn keeper_rejects_extension_after_deadline() {
     wait_for_state(&bench.runtime, InstanceState::Stopped).await;
 }
 
+#[tokio::test]
+async fn log_outlasts_the_run_directory_until_the_grain_is_forgotten() {
+    let bench = ProcessBench::new().await;
+    let text = async || bench.runtime.logs(WEB, 0, None, 100).await.ok().map(|it| it.text);
+    bench.runtime.start(bench.shell_order("echo one; exec sleep 1000", 1)).await.unwrap();
+    wait_until(async || text().await.is_some_and(|it| it == b"one\n")).await;
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+    fs::remove_dir_all(bench.root.path().join(format!("run/{WEB}"))).unwrap();
+    assert_eq!(text().await.unwrap(), b"one\n");
+    bench.runtime.forget(WEB).await.unwrap();
+    assert_eq!(text().await, None);
+}
+
+#[tokio::test]
+async fn grain_starts_and_has_a_log_when_the_folder_for_logs_is_unusable() {
+    let bench = ProcessBench::new().await;
+    fs::write(bench.root.path().join("logs"), "").unwrap();
+    bench.runtime.start(bench.shell_order("echo one; exec sleep 1000", 1)).await.unwrap();
+    wait_until(async || bench.runtime.logs(WEB, 0, None, 100).await.unwrap().text == b"one\n")
+        .await;
+    bench.runtime.stop(WEB, GRACE).await.unwrap();
+}
+
 /// The log of the grain is a pipe that no process reads. For the keeper, this is a disk that hangs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keeper_extends_deadline_while_disk_hangs() {
@@ -168,7 +191,8 @@ async fn restarted_daemon_finds_running_keeper() {
 async fn late_keeper_ends_when_another_one_runs() {
     let bench = ProcessBench::new().await;
     let script = slow_keeper(&bench);
-    let slow = ProcessRuntime::open(&bench.root.path().join("run"), script).await.unwrap();
+    let [run, logs] = ["run", "logs"].map(|it| bench.root.path().join(it));
+    let slow = ProcessRuntime::open(&run, logs, script).await.unwrap();
     let daemon = tokio::runtime::Runtime::new().unwrap();
     let order = bench.order(1);
     drop(daemon.spawn(async move { slow.start(order).await }));
