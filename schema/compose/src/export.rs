@@ -15,6 +15,8 @@ use scrap_schema::spec::{Cidr, GrainSpec, Ingress, Peers};
 use scrap_schema::unit::Span;
 use serde_json::{Value, json};
 
+use crate::ports::{ALL_V4, ALL_V6};
+
 /// The directories of the project: for `/volumes` of the grain, for shared volumes, and for secrets of the cluster.
 pub const VOLUMES: &str = "volumes";
 /// See [`VOLUMES`].
@@ -243,18 +245,24 @@ fn tmpfs(mount: &ServiceMount) -> String {
     format!("{}:{}", mount.target, options.join(","))
 }
 
-/// Returns whether a rule admits all machines. Docker publishes other ports only on the loopback interface.
+/// Returns the address before a port that admits the same machines as a rule. `None`: Docker has no such address, and
+/// publishes the port only on the loopback interface.
 #[must_use]
-pub fn is_for_all(rule: &Ingress) -> bool {
-    rule.from.as_ref().map_or(rule.host.is_none(), |it| *it == Peers::Any)
+pub fn address_for(rule: &Ingress) -> Option<&'static str> {
+    match rule.from.or(rule.host.is_none().then_some(Peers::Any))?.to_string().as_str() {
+        "any" => Some(""),
+        ALL_V4 => Some("0.0.0.0:"),
+        ALL_V6 => Some("[::]:"),
+        _ => None,
+    }
 }
 
 fn port(spec: &GrainSpec, PublishedPort { port, target, protocol }: &PublishedPort) -> String {
-    let is_open = spec.program().ingress.iter().any(|rule| {
+    let rules = spec.program().ingress.iter().filter(|rule| {
         let has_port = rule.port == Some(*port)
             || rule.ports.is_some_and(|it| (it.first..=it.last).contains(port));
-        has_port && rule.protocol.each(true).contains(protocol) && is_for_all(rule)
+        has_port && rule.protocol.each(true).contains(protocol)
     });
-    let address = if is_open { "" } else { "127.0.0.1:" };
+    let address = rules.filter_map(address_for).min().unwrap_or("127.0.0.1:");
     format!("{address}{port}:{target}/{}", json!(protocol).as_str().unwrap_or("tcp"))
 }

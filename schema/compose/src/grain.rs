@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::Project;
 use crate::change::Change;
+use crate::ports::{ALL_V4, ALL_V6};
 use crate::sizes::spec_of;
 
 /// Viewers see the name of a secret. These rounds make it slow to guess a password from the name.
@@ -93,7 +94,15 @@ impl Project {
             ports = all(Protocol::Tcp).chain(all(Protocol::Udp)).collect();
         }
         ports.retain(|(protocol, port)| !self.local_ports.contains(&(*port, *protocol)));
-        rules(ports)
+        let of_block = |block: Option<&str>| {
+            let has_it = |it: &&(_, _)| self.port_clients.get(&(it.1, it.0)).copied() == block;
+            let mut all = rules(ports.iter().filter(has_it).copied().collect());
+            for (rule, block) in all.iter_mut().filter_map(|it| Some(it).zip(block)) {
+                rule["from"] = block.into();
+            }
+            all
+        };
+        [None, Some(ALL_V4), Some(ALL_V6)].map(of_block).concat()
     }
 }
 

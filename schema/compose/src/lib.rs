@@ -94,6 +94,8 @@ pub struct Project {
     pub app: App,
     /// The ports of the grain that get no rule in `ingress`, because only the proxy or the grain itself uses them.
     pub local_ports: BTreeSet<(u16, Protocol)>,
+    /// The ports of the grain that admit only one IP version, each with the block of its clients.
+    pub port_clients: BTreeMap<(u16, Protocol), &'static str>,
     /// The host names of the services.
     pub routes: Vec<Ingress>,
     /// The content of the application's secret. Its JSON is smaller than 64 KiB.
@@ -171,6 +173,7 @@ pub fn translate(
             name,
             app: state.app,
             local_ports: state.local_ports,
+            port_clients: state.port_clients,
             routes: state.routes,
             private: state.private,
             source,
@@ -239,6 +242,7 @@ struct State {
     ports: Vec<ports::Request>,
     routes: Vec<Ingress>,
     local_ports: BTreeSet<(u16, Protocol)>,
+    port_clients: BTreeMap<(u16, Protocol), &'static str>,
     errors: remarks::Remarks,
     notices: remarks::Remarks,
     missing: remarks::Remarks,

@@ -1,7 +1,7 @@
 //! Translates published ports.
 //!
 //! **Invariant:** a port that Docker publishes only on one address is among the local ports of the project,
-//! unless another entry publishes it for all machines.
+//! unless another entry publishes it for all machines. One on `0.0.0.0` or `::` admits only clients of this IP version.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,6 +22,10 @@ const DEFAULT_ADDRESS: &str = "com.docker.network.bridge.host_binding_ipv4";
 const REACH: &str = "use `scrapctl forward GRAIN PORT`, or list all open ports with their clients, as in \
     `x-scrap: {ingress: [{port: PORT, from: ADDRESS}]}`: docs/networking.md#allow-connections";
 
+/// The blocks with all addresses of one IP version.
+pub(crate) const ALL_V4: &str = "0.0.0.0/0";
+pub(crate) const ALL_V6: &str = "::/0";
+
 /// A port of a service that needs a port of the grain.
 pub(crate) struct Request {
     at: Node,
@@ -32,6 +36,8 @@ pub(crate) struct Request {
     protocol: Protocol,
     /// Whether other machines must not reach it.
     is_local: bool,
+    /// The block of its clients, if they have one IP version.
+    clients: Option<&'static str>,
 }
 
 /// An entry of `ports`.
@@ -94,6 +100,8 @@ impl Reader<'_> {
                 self.refuse(item, &message, "use a smaller range");
                 continue;
             }
+            let clients =
+                address.map(|it| if it.to_canonical().is_ipv4() { ALL_V4 } else { ALL_V6 });
             let mut paired = published.clone().filter(|_| targets.len() > 1).into_iter().flatten();
             self.state.ports.extend(targets.map(|target| Request {
                 at: Node::at(&item.source, item.line),
@@ -102,6 +110,7 @@ impl Reader<'_> {
                 target,
                 protocol,
                 is_local,
+                clients,
             }));
         }
     }
@@ -136,7 +145,7 @@ impl Reader<'_> {
             (it.is_local, it.choices.as_ref().map_or(usize::MAX, ExactSizeIterator::len))
         });
         let mut taken = BTreeMap::new();
-        for Request { at, service, choices, target, protocol, is_local } in requests {
+        for Request { at, service, choices, target, protocol, is_local, clients } in requests {
             self.state.service.clone_from(&service);
             let owner = (service, target);
             let mut ports = choices.clone().unwrap_or(target..=target);
@@ -154,6 +163,12 @@ impl Reader<'_> {
                     if taken.insert((port, protocol), owner).is_none() {
                         service.ports.push(PublishedPort { port, target, protocol });
                         self.state.local_ports.extend(is_local.then_some((port, protocol)));
+                        let clients = clients.filter(|_| !is_local);
+                        self.state.port_clients.extend(clients.map(|it| ((port, protocol), it)));
+                    } else if !is_local
+                        && self.state.port_clients.get(&(port, protocol)).copied() != clients
+                    {
+                        self.state.port_clients.remove(&(port, protocol));
                     }
                 }
                 (None, _) if is_local => {

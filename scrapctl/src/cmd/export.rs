@@ -247,7 +247,7 @@ impl Export<'_> {
                 }
             });
         }
-        if !spec.program().ingress.iter().all(export::is_for_all) {
+        if spec.program().ingress.iter().any(|it| export::address_for(it).is_none()) {
             note("ports with a host name or with `from` are published only on 127.0.0.1");
         }
         if !rustix::process::geteuid().is_root() {

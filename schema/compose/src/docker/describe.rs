@@ -170,7 +170,7 @@ fn connect(
             let [address, port] =
                 ["HostIp", "HostPort"].map(|it| outer[it].as_str().unwrap_or_default());
             let address = match address {
-                "" | "0.0.0.0" | "::" => String::new(),
+                "0.0.0.0" | "::" if host["PublishAllPorts"] == true => String::new(),
                 _ if address.contains(':') => format!("[{address}]"),
                 _ => address.to_owned(),
             };

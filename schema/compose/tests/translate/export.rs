@@ -52,3 +52,20 @@ fn port_is_published_if_a_rule_for_its_protocol_opens_it() {
         assert_eq!(file["services"]["a"]["ports"][0], port);
     }
 }
+
+#[test]
+fn port_on_all_addresses_of_one_ip_version_admits_no_other() {
+    for (ports, clients, exported) in [
+        ("'0.0.0.0:80:80'", json!("0.0.0.0/0"), "0.0.0.0:80:80/tcp"),
+        ("'[::]:80:80'", json!("::/0"), "[::]:80:80/tcp"),
+        ("'0.0.0.0:80:80', '[::1]:80:80'", json!("0.0.0.0/0"), "0.0.0.0:80:80/tcp"),
+        ("'0.0.0.0:80:80', '[::]:80:80'", Value::Null, "80:80/tcp"),
+        ("'80:80', '0.0.0.0:80:80'", Value::Null, "80:80/tcp"),
+    ] {
+        let project = accepted(run(with(&format!("ports: [{ports}]")), &[]));
+        let spec = project.document(None, Some("lan"))["spec"].take();
+        assert_eq!((&spec["ingress"][0]["from"], &spec["ingress"][1]), (&clients, &Value::Null));
+        let file = compose_file(&serde_json::from_value(spec).unwrap(), &project.app);
+        assert_eq!(file["services"]["a"]["ports"][0], exported, "{ports}");
+    }
+}
