@@ -1,10 +1,13 @@
-//! Checks who may give a grain a part of a node, a volume, or a name that protects others. Every change passes this
-//! check, whichever route it takes.
+//! Checks who may give a grain a part of a node, a volume, the login of a target or a notifier, or a name that protects
+//! others. Every change passes this check, whichever route it takes.
+
+use std::collections::BTreeSet;
 
 use reqwest::Url;
 use scrap_decide::state::cluster::Cluster;
 use scrap_schema::access::Role;
 use scrap_schema::command::{ApplyItem, BackupCommand, Command, GrainDefinition};
+use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 use scrap_schema::spec::{GrainSpec, HostName};
 
@@ -16,8 +19,9 @@ use crate::api::view;
 /// Checks the specs in a command.
 ///
 /// # Errors
-/// If one adds a device, a directory, a dataset, a name of the dashboard or a reserved name and the client is no admin, or
-/// a volume that the client may not see. Also if it lacks the values that are hidden from viewers.
+/// If one adds a device, a directory, a dataset, a name of the dashboard, or a reserved name or secret and the client is
+/// no admin, or a volume that the client may not see. Also if it lacks the values that are hidden from
+/// viewers.
 pub(crate) fn check_grants(
     cluster: &Cluster,
     login: Option<&Login>,
@@ -27,6 +31,7 @@ pub(crate) fn check_grants(
     let issuer = login.and_then(|it| Url::parse(&it.config().issuer).ok());
     let check = |wanted: &GrainSpec, has: Option<&GrainSpec>| {
         check_spec(cluster, principal, wanted, has)?;
+        check_secrets(cluster, principal, wanted, has)?;
         check_names(cluster, principal, wanted, has, issuer.as_ref().and_then(Url::host_str))
     };
     let check_named = |GrainDefinition { name, spec, .. }: &GrainDefinition| {
@@ -48,6 +53,36 @@ pub(crate) fn check_grants(
             ApplyItem::Grain { definition, .. } => check_named(definition),
             _ => Ok(()),
         }),
+        _ => Ok(()),
+    }
+}
+
+/// Reserves the secrets of backup targets and notifiers for admins. The users of a grain can read its secrets, and its
+/// registries receive the pull secret.
+fn check_secrets(
+    cluster: &Cluster,
+    principal: &Principal,
+    wanted: &GrainSpec,
+    has: Option<&GrainSpec>,
+) -> ApiResult<()> {
+    let secrets = |spec: &GrainSpec| -> BTreeSet<Name> {
+        let pull_secret = spec.app().and_then(|it| it.pull_secret.as_ref());
+        spec.program().secrets.iter().chain(pull_secret).cloned().collect()
+    };
+    let new = &secrets(wanted) - &has.map(secrets).unwrap_or_default();
+    let of_targets = cluster.targets.values().flat_map(|it| it.spec.secrets()).cloned();
+    let of_notifiers =
+        cluster.notifier_names().filter_map(|it| Some(cluster.notifier(it)?.0.secret));
+    match of_targets.chain(of_notifiers).find(|it| new.contains(it)) {
+        Some(name) if principal.authorize(Role::Admin).is_err() => {
+            let who = &principal.who;
+            let detail = format!(
+                "{who} is no admin, and a backup target or a notifier uses the secret {name}"
+            );
+            Err(ApiError::new(Code::Forbidden, detail).hint(
+                "use another secret, or let an admin add it; later changes by others keep it",
+            ))
+        }
         _ => Ok(()),
     }
 }

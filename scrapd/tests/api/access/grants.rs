@@ -89,3 +89,22 @@ async fn only_an_admin_gives_away_the_name_of_a_login_service() {
     login["spec"]["ingress"][0]["authPath"] = json!("/b");
     assert_eq!(apply(&login).await.0, 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_an_admin_gives_a_grain_the_secret_of_a_notifier() {
+    let lab = Lab::one().await;
+    crate::maintenance::register(&lab).await;
+    let operator = token(&lab, "ops", "operator", json!({})).await;
+    let apply = async |body: &Value| send_as(&lab, &operator, "POST", "/v1/apply", body).await;
+    let (status, text) = send_as(&lab, &operator, "PUT", "/v1/secrets/hook", &json!("url")).await;
+    assert_eq!(status, 200, "{text}");
+    let notifier = manifest("Notifier", "phone", &json!({"service": "webhook", "secret": "hook"}));
+    lab.post("/v1/apply", &notifier.to_string()).await.ok(200);
+    let spec = json!({"template": "process", "command": ["true"], "secrets": ["hook"]});
+    let mut grain = manifest("Grain", "web", &spec);
+    let (status, text) = apply(&grain).await;
+    assert!(status == 403 && text.contains("uses the secret hook"), "{text}");
+    lab.post("/v1/apply", &grain.to_string()).await.ok(200);
+    grain["spec"]["command"] = json!(["false"]);
+    assert_eq!(apply(&grain).await.0, 200);
+}
