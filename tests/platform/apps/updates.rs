@@ -19,8 +19,21 @@ for major in 15 16; do
   umoci config --image tags:1.37 --tag $major --config.env PG_MAJOR=$major --config.env PGDATA=/data/pg
   push $major postgres:$major
 done"#;
-const MOVE_TAG: &str = "umoci config --image tags:1.37 --tag moved --config.env RELEASE=moved
-skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:moved docker://127.0.0.1:5000/library/busybox:1.37";
+const MOVE_TAGS: &str = "umoci config --image tags:1.37 --tag moved --config.env RELEASE=moved
+skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:moved docker://127.0.0.1:5000/library/busybox:1.37
+skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:16 docker://127.0.0.1:5000/library/postgres:15";
+const DATABASE: &str = "name: db
+x-scrap: {policy: test, resources: {disk: 1GiB}}
+services:
+  db:
+    image: postgres:15
+    command: [sh, -c, 'mkdir -p /data/pg && echo $$PG_MAJOR >/data/pg/PG_VERSION && exec sleep 1000000']
+    volumes: ['data:/data']
+    init: true
+  web: {image: 'busybox:1.37', command: [sleep, '1000000'], init: true}
+  idle: {image: 'busybox:1.37', command: [sleep, '1000000'], init: true}
+volumes: {data: {}}
+";
 
 pub(super) async fn update_and_undo(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
     sh(folder, PUSH).await?;
@@ -56,7 +69,7 @@ pub(super) async fn update_and_undo(lab: &Lab, folder: &Path) -> anyhow::Result<
     assert!(!lab.ctl(&["image", "ls"]).await?.contains("1.39"));
     let running = lab.try_ctl(&["image", "rm", "busybox:1.37", "--yes"]).await?.combined();
     assert!(running.contains("grain notes runs image"), "{running}");
-    refuse_new_major_version(lab).await
+    refuse_new_major_version(lab, folder).await
 }
 
 async fn release(lab: &Lab) -> anyhow::Result<String> {
@@ -87,24 +100,25 @@ async fn undo_broken_update(lab: &Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn refuse_new_major_version(lab: &Lab) -> anyhow::Result<()> {
-    let script = "mkdir -p /data/pg && echo $PG_MAJOR >/data/pg/PG_VERSION && exec sleep 1000000";
-    let options = ["--volume", "/data", "--disk", "1GiB", "--", "sh", "-c", script];
-    lab.ctl(&[&["launch", "--image", "postgres:15", "db"], options.as_slice()].concat()).await?;
+/// Leaves the grain `db` for [`update_by_policy`].
+async fn refuse_new_major_version(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
+    let file = folder.join("db.yaml");
+    std::fs::write(&file, DATABASE)?;
+    lab.ctl(&["apply", "-f", &file.display().to_string()]).await?;
     let before = lab.api.grain("db").await?;
-    let refused = lab.try_ctl(&["update", "db", "--to", "16"]).await?.combined();
+    let refused = lab.try_ctl(&["update", "db", "--service", "db", "--to", "16"]).await?.combined();
     assert!(
         refused.contains("data of PostgreSQL 15") && refused.contains("update db --yes"),
         "{refused}"
     );
     let after = lab.api.grain("db").await?;
     assert_eq!((after.spec, after.status.started), (before.spec, before.status.started));
-    lab.ctl(&["rm", "db", "--purge", "--yes"]).await.map(drop)
+    lab.ctl(&["stop", "db", "--service", "idle"]).await.map(drop)
 }
 
-/// Lets the tag name another image, in a window that is open all day.
+/// Lets two tags name other images, in a window that is open all day. The database's is a new major version.
 pub(super) async fn update_by_policy(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
-    sh(folder, MOVE_TAG).await?;
+    sh(folder, MOVE_TAGS).await?;
     let before = lab.api.grain("notes").await?.spec.workload;
     lab.apply(&format!("{}  updates: {{at: '04:00', within: 1d}}\n", policy(2))).await?;
     lab.wait_for_grain("notes", "is updated", |grain| {
@@ -113,5 +127,11 @@ pub(super) async fn update_by_policy(lab: &Lab, folder: &Path) -> anyhow::Result
     })
     .await?;
     assert_eq!(release(lab).await?, "moved\n");
+    let beside_database = ["exec", "db", "--service", "web", "--", "env"];
+    lab.wait_for_output(&beside_database, "RELEASE=moved").await?;
+    lab.wait_for_output(&["status"], "the nightly update of db fails").await?;
+    let states = lab.ctl(&["services", "db"]).await?;
+    assert!(states.lines().any(|it| it.starts_with("idle") && it.contains("stopped")), "{states}");
+    lab.ctl(&["rm", "db", "--purge", "--yes"]).await?;
     lab.apply(&policy(2)).await.map(drop)
 }

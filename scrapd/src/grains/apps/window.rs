@@ -1,6 +1,6 @@
 //! Updates applications in the window of their policy, one at a time. Only the leader does this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ use crate::local::host_alerts::report_problem;
 use crate::logging::{BoxError, chain};
 
 const CHECK_EVERY: Duration = Duration::from_secs(20);
+/// Interval in which the leader checks whether an update has ended.
+const WAIT_PAUSE: Duration = Duration::from_secs(2);
 
 pub(super) async fn update_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
     let mut checked: BTreeMap<GrainId, Timestamp> = BTreeMap::new();
@@ -44,22 +46,29 @@ pub(super) async fn update_regularly(local: Arc<LocalNode>, shutdown: Cancellati
     shutdown.run_until_cancelled(work).await;
 }
 
+fn has_update(cluster: &Cluster) -> bool {
+    let mut all = cluster.operations.values();
+    all.any(|it| matches!(it.work, Work::Update { .. }) && !it.state.is_final())
+}
+
+fn may_update(grain: &Grain) -> bool {
+    let is_running = grain.is_free() && grain.should_run() && grain.started.is_some();
+    grain.spec.app().is_some()
+        && is_running
+        && grain.maintenance.is_none()
+        && !grain.backups.is_test
+}
+
 /// Returns a grain whose registry this leader has not asked in the present window, and records it.
 fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<Grain> {
     let now = clock::wall();
     checked.retain(|grain, _| cluster.grains.contains_key(grain));
-    let mut updates =
-        cluster.operations.values().filter(|it| matches!(it.work, Work::Update { .. }));
-    if updates.any(|it| !it.state.is_final()) {
+    if has_update(cluster) {
         return None;
     }
     let is_due = |grain: &&Grain| {
-        let is_running = grain.is_free() && grain.should_run() && grain.started.is_some();
         let window = || cluster.policy_of(grain).updates.as_ref()?.open_since(now);
-        grain.spec.app().is_some()
-            && is_running
-            && grain.maintenance.is_none()
-            && !grain.backups.is_test
+        may_update(grain)
             && window().is_some_and(|opened| checked.get(&grain.id).is_none_or(|at| *at < opened))
     };
     let grain = cluster.grains.values().find(is_due)?;
@@ -68,7 +77,7 @@ fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<
 }
 
 /// Pulls the present images of the tags, and begins an update if they are neither the running nor the undone ones.
-/// A service whose image cannot be pulled keeps the one that it has.
+/// A service keeps the image that it has if the new one cannot be pulled, or if the owner refuses it.
 async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     let mut spec = grain.spec.clone();
     let Some(app) = spec.app_mut() else { return Ok(()) };
@@ -95,11 +104,48 @@ async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
         let command = Command::AdvanceUpdate { grain: grain.id, epoch: grain.epoch, step };
         local.consensus.propose_own(command).await?.outcome?;
     }
-    if is_new {
-        let (labels, annotations) = (grain.labels.clone(), grain.annotations.clone());
-        let if_index = Some(grain.modified);
-        let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
-        local.consensus.propose_own(command).await?.outcome?;
+    if !is_new {
+        return Ok(());
+    }
+    let mut new = spec.app().map(|it| it.services.clone()).unwrap_or_default();
+    new.retain(|name, _| changed.contains(name));
+    try_services(local, grain, &new).await?;
+    // A refusal gives all new images an error. Separate updates show which of them it concerns.
+    let images = BTreeSet::from_iter(new.values().map(|it| &it.image));
+    for image in images.iter().filter(|_| images.len() > 1) {
+        let mut part = new.clone();
+        part.retain(|_, it| it.image == **image);
+        let present = local.consensus.read(|cluster| cluster.grains.get(&grain.id).cloned());
+        if let Some(present) = present.filter(|it| is_refused(it, &before, &part)) {
+            try_services(local, &present, &part).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a grain still runs these services as in `before`, because its owner has refused their update.
+fn is_refused(grain: &Grain, before: &App, part: &BTreeMap<String, Service>) -> bool {
+    let is_unchanged = |name| {
+        grain.spec.app().is_some_and(|it| it.services.get(name) == before.services.get(name))
+    };
+    may_update(grain)
+        && part.keys().all(|name| is_unchanged(name) && grain.app.update_errors.contains_key(name))
+}
+
+/// Replaces some services of a grain, and waits until this update has ended.
+async fn try_services(
+    local: &LocalNode,
+    grain: &Grain,
+    services: &BTreeMap<String, Service>,
+) -> Result<(), BoxError> {
+    let mut spec = grain.spec.clone();
+    spec.app_mut().into_iter().for_each(|app| app.services.extend(services.clone()));
+    let (labels, annotations) = (grain.labels.clone(), grain.annotations.clone());
+    let if_index = Some(grain.modified);
+    let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
+    local.consensus.propose_own(command).await?.outcome?;
+    while local.consensus.leadership().borrow().is_leader && local.consensus.read(has_update) {
+        tokio::time::sleep(WAIT_PAUSE).await;
     }
     Ok(())
 }
