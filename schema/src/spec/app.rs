@@ -20,7 +20,7 @@ mod version;
 
 pub use access::Withheld;
 pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
-pub use layers::{IMPORTED_LAYERS, LAYERS, TEMPORARY_DIRECTORIES};
+pub use layers::{IMPORTED_LAYERS, LAYER_FILES, LAYERS, TEMPORARY_DIRECTORIES};
 pub use mounts::{HASHED_COPIES, image_volume, is_hashed_copy};
 pub use private::{PrivateValues, ProjectFile, escape};
 pub use version::{Version, named_secrets};

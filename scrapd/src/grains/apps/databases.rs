@@ -130,6 +130,9 @@ pub(crate) async fn require_usable_data(
             "To update without these data, begin with `scrapctl maintenance {grain_name} --for 1h`"
         );
         let way = match &conflict {
+            Conflict::InLayer(path) => {
+                format!("Mount a new volume at {path:?}: it starts with these files. {anyway}")
+            }
             Conflict::MovedVolume { new, .. } => {
                 format!("Copy the files to a volume, and mount it at {new}. {anyway}")
             }
@@ -208,7 +211,7 @@ async fn conflicts<'a>(
             }
             None => None,
         };
-        if before.as_ref() != Some(&after) {
+        if before.as_ref() != Some(&after) || after.lacks_volume() {
             let compare = move |tree: &FileTree| after.conflict(before.as_ref(), tree);
             let conflict = read_volumes(local, grain.id, compare).await?;
             all.extend(conflict.map(|it| (name.as_str(), service, it)));

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use scrap_host_os::files::if_present;
 use scrap_schema::spec::app::{
-    IMPORTED_LAYERS, LAYERS, PrivateValues, Service, TEMPORARY_DIRECTORIES,
+    IMPORTED_LAYERS, LAYER_FILES, LAYERS, PrivateValues, Service, TEMPORARY_DIRECTORIES,
 };
 
 use super::image::{Image, resolve};
@@ -149,7 +149,7 @@ fn unpack_imported(name: &str) -> io::Result<()> {
 /// Turns a layer that version 0.1.7 has stored on the node into an imported one, and keeps it for the temporary files.
 /// Returns whether there was one.
 fn convert_former_layer(name: &str, former: &Path, temporary: &Layer) -> io::Result<bool> {
-    let files = ["copy", "upper"].iter().find_map(|it| File::open(former.join(it)).ok());
+    let files = LAYER_FILES.iter().rev().find_map(|it| File::open(former.join(it)).ok());
     let Some(files) = files else { return Ok(false) };
     let path = imported_layer(name)?;
     [&path, &temporary.0]

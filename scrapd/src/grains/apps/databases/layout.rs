@@ -11,7 +11,9 @@ use scrap_host::app::{SHARED, locate};
 use scrap_host::storage::file_tree::{FileTree, FolderEntry};
 use scrap_schema::api::FileKind;
 use scrap_schema::spec::VolumeMount;
-use scrap_schema::spec::app::{MountKind, PrivateValues, Service, ServiceMount};
+use scrap_schema::spec::app::{
+    LAYER_FILES, LAYERS, MountKind, PrivateValues, Service, ServiceMount,
+};
 use serde_json::Value;
 
 use super::{MARIADB, POSTGRESQL, Release, is_data, server_in, variables_of};
@@ -27,6 +29,8 @@ const MYSQL_DIRECTORY: &str = "/var/lib/mysql";
 #[derive(Debug, PartialEq)]
 pub(super) struct Layout {
     release: Option<Release>,
+    /// The place of its writable layer.
+    layer: PathBuf,
     /// All its mounts, outer ones first.
     mounts: Vec<ServiceMount>,
     /// The mounts that only its image declares.
@@ -49,6 +53,8 @@ pub(super) struct Database {
 #[derive(Debug)]
 pub(super) enum Conflict {
     Database(Mismatch),
+    /// The database at this path is in the writable layer, which the update discards.
+    InLayer(PathBuf),
     /// The image declares another path in place of one that has files.
     MovedVolume {
         old: String,
@@ -79,6 +85,9 @@ impl Mismatch {
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::InLayer(path) => {
+                write!(f, "would lose its database in {path:?}, which is in no volume")
+            }
             Self::MovedVolume { old, new } => {
                 write!(f, "would start without its files in {old}, because its image uses {new}")
             }
@@ -126,6 +135,7 @@ impl Layout {
         Self {
             image_volumes: mounts.iter().filter(is_of_image).cloned().collect(),
             mounts,
+            layer: Path::new(LAYERS).join(name),
             directory: directory.map(PathBuf::from),
             upgrades_itself: !["", "0"].contains(&upgrade.as_str())
                 && release.as_ref().is_some_and(|it| *it.server == MARIADB),
@@ -139,11 +149,33 @@ impl Layout {
         old: Option<&Self>,
         tree: &FileTree,
     ) -> io::Result<Option<Conflict>> {
+        if let Some(path) = old.map(|it| it.database_in_layer(tree)).transpose()?.flatten()
+            && locate(&self.mounts, path).is_none()
+        {
+            return Ok(Some(Conflict::InLayer(path.to_owned())));
+        }
         match (&self.release, old) {
             (Some(release), _) => Ok(self.mismatch(release, old, tree)?.map(Conflict::Database)),
             (None, Some(old)) => self.moved_volume(old, tree),
             (None, None) => Ok(None),
         }
+    }
+
+    /// Returns whether its data directory is outside of all mounts.
+    pub(super) fn lacks_volume(&self) -> bool {
+        self.directory.as_ref().is_some_and(|it| locate(&self.mounts, it).is_none())
+    }
+
+    /// Returns the path of its database, if it has created one in its writable layer.
+    fn database_in_layer(&self, tree: &FileTree) -> io::Result<Option<&Path>> {
+        let Some((release, path)) =
+            self.release.as_ref().zip(self.directory.as_deref()).filter(|_| self.lacks_volume())
+        else {
+            return Ok(None);
+        };
+        let inner = path.strip_prefix("/").unwrap_or(path);
+        let places = LAYER_FILES.map(|it| self.layer.join(it).join(inner));
+        Ok((!search(tree, places, release.server.marker)?.is_empty()).then_some(path))
     }
 
     fn mismatch(

@@ -68,6 +68,7 @@ fn check(rows: &[(&str, &str, &str, &str)]) {
     for (files, old, new, expected) in rows {
         let result = match conflict(files, &expand(old), &expand(new)) {
             None => "accepted".to_owned(),
+            Some(Conflict::InLayer(path)) => format!("loses {}", path.display()),
             Some(Conflict::MovedVolume { old, new }) => format!("{old} moves to {new}"),
             Some(Conflict::Database(it)) if it.is_downgrade() => "downgrade".to_owned(),
             Some(Conflict::Database(it)) if it.can_convert => {
@@ -125,6 +126,17 @@ fn server_never_starts_beside_its_data() {
             "refused",
         ),
         ("db/ibdata1=", "mysql:8.0 @MYSQL", "mysql:8.4 new:/var/lib/mysql", "new volume"),
+    ]);
+}
+
+#[test]
+fn database_in_the_writable_layer_needs_a_volume_before_an_update() {
+    let old = "postgres:17 @DATA PGDATA=/pg";
+    check(&[
+        ("../layers/db/upper/pg/PG_VERSION=17", old, old, "loses /pg"),
+        ("../layers/db/copy/pg/PG_VERSION=17", old, "postgres:17 @DATA", "loses /pg"),
+        ("../layers/db/upper/pg/PG_VERSION=17", old, "postgres:17 new:/pg PGDATA=/pg", "accepted"),
+        ("../layers/other/upper/pg/PG_VERSION=17", old, old, "accepted"),
     ]);
 }
 

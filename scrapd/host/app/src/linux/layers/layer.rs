@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use rustix::fs::{StatVfsMountFlags, statvfs};
+use scrap_schema::spec::app::LAYER_FILES;
 
 use super::Definition;
 use crate::linux::image::resolve;
@@ -16,8 +17,8 @@ use crate::linux::output::log;
 use crate::linux::{read_json, record, volumes};
 use crate::remove_tree;
 
-const UPPER: &str = "upper";
-const COPY: &str = "copy";
+const UPPER: &str = LAYER_FILES[0];
+const COPY: &str = LAYER_FILES[1];
 /// Exists beside a copy. Its time is that of the copy's creation.
 const COPIED: &str = "copied";
 const DEFINITION: &str = "definition.json";
