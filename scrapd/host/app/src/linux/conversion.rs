@@ -76,7 +76,9 @@ pub(super) fn run(name: &str) -> Result<ExitCode> {
         // The load begins by clearing the directory.
         let origin = data_directory(&old, name)?;
         let mut entries = fs::read_dir(&directory).into_iter().flatten().flatten();
-        if directory != origin && entries.any(|it| !origin.starts_with(it.path())) {
+        // An empty directory can be the mount point of the old volume.
+        let is_other = |path: &Path| !origin.starts_with(path) && !volumes::is_empty_folder(path);
+        if directory != origin && entries.any(|it| is_other(&it.path())) {
             return Err(format!("cannot convert the data: {} is not empty", directory.display()));
         }
         dump(&old, name)?;
