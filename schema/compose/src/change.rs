@@ -244,7 +244,12 @@ pub fn merge_without_history(
     let applied = source.applied.clone().unwrap_or_default();
     let change = Change::new(&applied.definition, present, mode);
     change.require_related(false)?;
-    Ok(MergedView { manifest: change.manifest()?, applied, notices: Vec::new() })
+    Ok(MergedView {
+        manifest: change.manifest()?,
+        applied,
+        former_origin: None,
+        notices: Vec::new(),
+    })
 }
 
 /// Adds what follows from the other keys of a spec.
@@ -285,6 +290,12 @@ fn data_of(app: &App) -> BTreeSet<&str> {
     let mounts = app.services.values().flat_map(|it| &it.mounts).filter(|it| !it.read_only);
     let data = mounts.filter(|it| matches!(it.kind, MountKind::Volume | MountKind::Folder));
     data.map(|it| it.source.as_str()).collect()
+}
+
+/// Returns whether services write to a directory of their project. Under Docker, each copy of it has its own data.
+#[must_use]
+pub fn has_data_in_project(app: &App) -> bool {
+    data_of(app).iter().any(|it| it.split('/').next() == Some("_project"))
 }
 
 /// Returns whether an application has the services, the variables and the files of a definition. Their images can

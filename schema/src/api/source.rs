@@ -88,6 +88,9 @@ pub struct MergedView {
     pub manifest: serde_json::Value,
     /// The value of `applied` for `PUT /v1/grains/{name}/source` after the change. `copied` is that of the last change.
     pub applied: AppliedProject,
+    /// The `origin` of the last change, if it is another one.
+    #[serde(default, rename = "formerOrigin", skip_serializing_if = "Option::is_none")]
+    pub former_origin: Option<String>,
     /// Where the grain will differ from the project, and the edits that it loses.
     pub notices: Vec<String>,
 }

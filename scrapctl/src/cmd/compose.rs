@@ -3,7 +3,7 @@
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use scrap_compose::change::{Refused, merge_without_history};
+use scrap_compose::change::{Refused, has_data_in_project, merge_without_history};
 use scrap_compose::{Project, Remark};
 use scrap_schema::api::{AppliedProject, ApplyView, MergeBody, MergeMode, MergedView};
 use scrap_schema::id::Name;
@@ -119,7 +119,30 @@ impl LocalProject {
             return Some(format!("git:{}", self.locate(file)));
         }
         let path = self.folder.path.canonicalize().ok()?.join(file);
-        Some(format!("{}:{}", rustix::system::uname().nodename().to_string_lossy(), path.display()))
+        Some(format!("{}{}", machine_prefix(), path.display()))
+    }
+
+    /// Refuses a project that has only the name of its directory in common with another one on this machine, if Docker
+    /// would keep their data apart. `former` is the origin of the project that the grain runs.
+    fn require_no_twin(&self, project: &Project, former: &str) -> Result<()> {
+        let is_beside = |it: &&Path| {
+            it.is_file() && it.parent() != self.folder.path.canonicalize().ok().as_deref()
+        };
+        let Some(other) = former.strip_prefix(&machine_prefix()).map(Path::new).filter(is_beside)
+        else {
+            return Ok(());
+        };
+        let name = &project.name;
+        let renamed = scrap_compose::name_of(&self.names, &format!("not-{name}"), &self.folder);
+        if renamed.as_ref() == Some(name) || !has_data_in_project(&project.app) {
+            return Ok(());
+        }
+        Err(CommandFailure::local_with_hint(
+            format!("grain {name} has the data of `{}`", clean(&other.display().to_string())),
+            format!(
+                "write another `name:` at the top of the compose file, or `name: {name}` if it is the same project"
+            ),
+        ))
     }
 
     /// Returns the manifest that the project has in every cluster.
@@ -131,6 +154,11 @@ impl LocalProject {
     fn locate(&self, file: &str) -> String {
         self.prefix.join(file).display().to_string()
     }
+}
+
+/// Returns the beginning of the origins on this machine.
+fn machine_prefix() -> String {
+    format!("{}:", rustix::system::uname().nodename().to_string_lossy())
 }
 
 fn refusal(remarks: Vec<Remark>) -> CommandFailure {
@@ -250,6 +278,9 @@ pub(super) async fn merge(
             response => response?,
         },
     };
+    if let Some(former) = merged.former_origin.filter(|_| mode != MergeMode::Update) {
+        local.require_no_twin(project, &former)?;
+    }
     project.source.applied = Some(merged.applied);
     let manifest = app::parse_manifest(&local.locate("x-scrap"), &merged.manifest)?;
     project.note_sizes(present, &manifest);

@@ -68,6 +68,7 @@ pub(super) fn merge_files(
         project.require_variables_of(&base.stored.source).map_err(conflict)?;
     }
     let mut merged = finish(history, &change, applied.clone())?;
+    merged.former_origin = last.and_then(|it| it.origin.clone()).filter(|_| !is_same_origin);
     merged.applied.copied = last.and_then(|it| it.copied.clone());
     if mode == MergeMode::Update {
         let settings = base.as_ref().map_or_else(|| json!({}), |it| it.definition.clone());
@@ -145,7 +146,12 @@ fn finish(
         let name = &history.grain.name;
         format!("grain {name} differs from its files, and keeps what was set elsewhere: {kept}")
     });
-    Ok(MergedView { manifest, applied, notices: notices.into_iter().collect() })
+    Ok(MergedView {
+        manifest,
+        applied,
+        former_origin: None,
+        notices: notices.into_iter().collect(),
+    })
 }
 
 /// Returns the keys, variables and files in which the new manifest has neither the edit nor the present value.
