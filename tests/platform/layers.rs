@@ -1,5 +1,8 @@
 //! An application without a volume keeps its files through each operation.
 
+use std::fs;
+use std::path::Path;
+
 use scrap_schema::api::GrainState;
 use scrap_tests::platform::web_site::{NETWORK, policy};
 use scrap_tests::platform::{Lab, LabSpec};
@@ -63,6 +66,7 @@ async fn keep_files_without_a_volume(datasets: &str) -> anyhow::Result<()> {
 
     lab.apply(&format!("{COMPOSE}    volumes: ['pages:/www']\nvolumes: {{pages: {{}}}}\n")).await?;
     assert_eq!(lab.ctl(&["pull", "diary:/volumes/pages/index.html", "-"]).await?, "entry\n");
+    edit_bound_directory(&lab, folder.path()).await?;
     registry.kill().await?;
     lab.end().await
 }
@@ -83,4 +87,31 @@ async fn change_and_restore(lab: &Lab) -> anyhow::Result<()> {
     shell(lab, "echo later >/www/index.html && touch /bin/yes").await?;
     lab.ctl(&["backup", "restore", "diary", "--yes"]).await?;
     assert_kept(lab, "a restore").await
+}
+
+/// Edits a writable bound directory together with the service, and applies a second directory of the same name.
+async fn edit_bound_directory(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
+    let apply = async |parent: &str, version: u8| {
+        let project = folder.join(parent).join("diary");
+        let compose = COMPOSE
+            .replace("name: diary\n", "")
+            .replace("VERSION: 1", &format!("VERSION: {version}"));
+        let mounts = "    volumes: ['pages:/www', './conf:/conf']\nvolumes: {pages: {}}\n";
+        fs::create_dir_all(project.join("conf"))?;
+        fs::write(project.join("conf/format"), version.to_string())?;
+        fs::write(project.join("compose.yaml"), compose + mounts)?;
+        let file = project.join("compose.yaml").display().to_string();
+        let output = lab.try_ctl(&["apply", "-f", &file]).await?.combined();
+        anyhow::Ok((shell(lab, "echo $VERSION $(cat /conf/format)").await?, output))
+    };
+    assert_eq!(apply("first", 1).await?.0, "1 1\n");
+    assert_eq!(apply("first", 2).await?.0, "2 2\n");
+    lab.ctl(&["update", "diary", "--undo", "--yes"]).await?;
+    for (parent, message) in
+        [("first", "own version of `conf/format`"), ("other", "has the data of")]
+    {
+        let (state, output) = apply(parent, 2).await?;
+        assert!(state == "1 1\n" && output.contains(message), "{state}{output}");
+    }
+    Ok(())
 }

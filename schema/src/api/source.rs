@@ -45,7 +45,8 @@ pub struct AppliedProject {
     pub definition: serde_json::Value,
     /// The machine and the path of its compose file.
     pub origin: Option<String>,
-    /// The hashes of the files in bound directories that are copied only once, by their place below `/volumes`.
+    /// The hashes of the files in bound directories that are copied only once, by their place below `/volumes`. If an
+    /// update brings a file, a space and the hash of the replaced file follow.
     pub copied: Option<BTreeMap<String, String>>,
     /// The hashes of the grain's version before and after the change, if they differ. They show whether the update has
     /// failed.

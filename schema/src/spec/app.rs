@@ -13,6 +13,7 @@ use crate::unit::{Bytes, MilliCpu, Span};
 mod access;
 mod check;
 mod digests;
+mod edits;
 mod layers;
 mod mounts;
 mod private;
@@ -20,6 +21,7 @@ mod version;
 
 pub use access::Withheld;
 pub use check::{is_service_name, is_tmpfs_option, is_volume_path};
+pub use edits::{EditedFile, PENDING_EDITS, PendingEdits};
 pub use layers::{IMPORTED_LAYERS, LAYER_FILES, LAYERS, TEMPORARY_DIRECTORIES};
 pub use mounts::{HASHED_COPIES, image_volume, is_hashed_copy};
 pub use private::{PrivateValues, ProjectFile, escape};

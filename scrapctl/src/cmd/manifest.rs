@@ -223,8 +223,8 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
     let composed = manifests.iter_mut().skip(sources.manifests.len());
     for (manifest, (local, mut project, own)) in composed.zip(merged) {
         data.extend(bound::prepare(ctx, (&local.folder, &project), manifest, is_dry).await?);
-        let has_data = !own.is_new && manifest.app().is_some_and(|it| it.incoming.is_none());
-        let edits = edited::deliver(ctx, &local.folder, &mut project, has_data, is_dry).await;
+        let app = manifest.app().filter(|it| !own.is_new && it.incoming.is_none());
+        let edits = edited::deliver(ctx, &local.folder, &mut project, app, is_dry).await?;
         let left_out = edits.notices(&project.name);
         left_out.iter().for_each(|it| ctx.print.note(&format!("note: {}", clean(it))));
         notices.extend(project.notices.iter().map(ToString::to_string));

@@ -1,6 +1,7 @@
 //! Brings edits of the files in bound directories that were copied only once, such as a writable `./config`.
 //!
-//! **Invariant:** a file of the grain is replaced only while it has the content that was last applied.
+//! **Invariant:** a file of the grain is replaced only while it has the content that was last applied. If the
+//! services change too, their update replaces it, so that an undo brings it back.
 //!
 //! **Never:** remove a file, or copy from a directory in which a binary file has changed. It can be that of a database.
 
@@ -13,7 +14,7 @@ use scrap_compose::{Files as _, Project};
 use scrap_schema::api::file_type;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
-use scrap_schema::spec::app::MountKind;
+use scrap_schema::spec::app::{App, EditedFile, MountKind, PENDING_EDITS, PendingEdits};
 
 use crate::client::call::ApiCall;
 use crate::client::upload;
@@ -41,9 +42,10 @@ struct LocalFile {
 pub(in crate::cmd) struct CopiedOnce(BTreeMap<String, BTreeMap<String, LocalFile>>);
 
 /// What happens to an edited file.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fate {
     Copied,
+    CopiedByUpdate,
     CopiedBeside,
     LeftOut,
     Removed,
@@ -55,28 +57,51 @@ pub(in crate::cmd) struct Edits {
     fates: BTreeMap<Fate, Vec<String>>,
     /// The hashes with which the next change is compared.
     hashes: Hashes,
+    /// The files that the update brings.
+    pending: BTreeMap<String, EditedFile>,
+}
+
+/// The grain that gets the edits.
+struct Receiver<'a> {
+    ctx: &'a Ctx,
+    grain: &'a Name,
+    is_updated: bool,
+    is_dry: bool,
 }
 
 fn hash(content: &[u8]) -> String {
     format!("{:.12}", blake3::hash(content).to_hex())
 }
 
-/// Unless `is_dry`, copies the edited files of a project to a grain that has its data. Records their hashes.
+/// Unless `is_dry`, copies the edited files of a project, and records their hashes. `app` is the new version of a grain
+/// that has its data.
 pub(in crate::cmd) async fn deliver(
     ctx: &Ctx,
     folder: &Folder,
     project: &mut Project,
-    has_data: bool,
+    app: Option<&App>,
     is_dry: bool,
-) -> Edits {
-    let files = CopiedOnce::read(folder, project);
-    let last = project.source.applied.as_ref().and_then(|it| it.copied.as_ref());
-    let edits = match has_data {
-        true => files.deliver(ctx, project, last, is_dry).await,
-        false => Edits { hashes: files.hashes(), ..Edits::default() },
-    };
+) -> Result<Edits> {
+    let (files, applied) = (CopiedOnce::read(folder, project), project.source.applied.as_ref());
+    let mut edits = Edits { hashes: files.hashes(), ..Edits::default() };
+    if let Some(app) = app {
+        let last = applied.and_then(|it| it.copied.as_ref());
+        let is_updated = applied.is_some_and(|it| it.update.is_some());
+        let to = Receiver { ctx, grain: &project.name, is_updated, is_dry };
+        edits = files.deliver(&to, project, last).await;
+        // The grain can still have those of a failed attempt.
+        let had_pending = last.into_iter().flatten().any(|(_, it)| it.contains(' '));
+        if is_updated && !is_dry && (had_pending || !edits.pending.is_empty()) {
+            let pending =
+                PendingEdits { app: app.clone(), files: std::mem::take(&mut edits.pending) };
+            let json = serde_json::to_vec(&pending).unwrap_or_default();
+            ctx.client
+                .send(&to.upload(PENDING_EDITS).bytes("application/octet-stream", json))
+                .await?;
+        }
+    }
     project.source.applied.iter_mut().for_each(|it| it.copied = Some(edits.hashes.clone()));
-    edits
+    Ok(edits)
 }
 
 impl LocalFile {
@@ -138,15 +163,9 @@ impl CopiedOnce {
         self.0.values().flatten().map(|(place, it)| (place.clone(), it.hash.clone())).collect()
     }
 
-    /// Finds the files that have changed since `last`, and copies them unless `is_dry`. Without `last`, it only names
+    /// Finds the files that have changed since `last`, and copies them. Without `last`, it only names
     /// those that differ in the grain.
-    async fn deliver(
-        &self,
-        ctx: &Ctx,
-        project: &Project,
-        last: Option<&Hashes>,
-        is_dry: bool,
-    ) -> Edits {
+    async fn deliver(&self, to: &Receiver<'_>, project: &Project, last: Option<&Hashes>) -> Edits {
         let mut edits = Edits { hashes: last.cloned().unwrap_or_default(), ..Edits::default() };
         for (top, files) in &self.0 {
             let is_inside = |place: &String, _: &mut String| Path::new(place).starts_with(top);
@@ -162,15 +181,13 @@ impl CopiedOnce {
                 let fate = match last {
                     None if !file.is_text => Ok(None),
                     None => {
-                        let present = hash_in_grain(ctx, &project.name, place).await;
+                        let present = hash_in_grain(to.ctx, to.grain, place).await;
                         Ok(present
                             .is_ok_and(|it| it != Some(file.hash.clone()))
                             .then_some(Fate::LeftOut))
                     }
                     Some(_) if is_in_use || !file.is_text => Ok(Some(Fate::LeftOut)),
-                    Some(_) => {
-                        copy(ctx, (&project.name, place), file, old.get(place), is_dry).await
-                    }
+                    Some(_) => to.receive(&mut edits, place, file, old.get(place)).await,
                 };
                 if fate.is_err() {
                     // The next change tries it again.
@@ -188,32 +205,57 @@ impl CopiedOnce {
     }
 }
 
-/// Copies a file whose previous version had the hash `last`. Returns `None` if the grain has it already.
-async fn copy(
-    ctx: &Ctx,
-    (grain, place): (&Name, &str),
-    file: &LocalFile,
-    last: Option<&String>,
-    is_dry: bool,
-) -> Result<Option<Fate>> {
-    let present = hash_in_grain(ctx, grain, place).await?;
-    let (fate, suffix) = match present.as_ref() {
-        Some(present) if *present == file.hash => return Ok(None),
-        present if present == last || present.is_none() => (Fate::Copied, ""),
-        Some(_) | None => (Fate::CopiedBeside, ".new"),
-    };
-    if !is_dry {
-        let about =
-            file.path.metadata().map_err(|it| CommandFailure::unreadable(&file.path, it))?;
-        // A replaced file keeps its mode.
-        let is_new = present.is_none() || fate == Fate::CopiedBeside;
-        let mode = is_new.then(|| about.permissions().mode() & 0o777);
-        let call = ApiCall::post(&["grains", grain.as_str(), "upload"]);
-        let call = call.query("path", format!("/volumes/{place}{suffix}"));
-        let content = upload::file(file.path.clone(), std::sync::Arc::default());
-        ctx.client.send(&call.streamed_as(file_type(mode), content)).await?;
+impl Receiver<'_> {
+    /// Copies a file, or adds it to the pending ones. `last` is its entry in the hashes of the last change. Returns
+    /// `None` if the grain has got it already.
+    async fn receive(
+        &self,
+        edits: &mut Edits,
+        place: &str,
+        file: &LocalFile,
+        last: Option<&String>,
+    ) -> Result<Option<Fate>> {
+        let present = hash_in_grain(self.ctx, self.grain, place).await?.unwrap_or_default();
+        let Some(fate) = fate_of(&file.hash, &present, last.map_or("", |it| it), self.is_updated)
+        else {
+            return Ok(None);
+        };
+        let unreadable = |error| CommandFailure::unreadable(&file.path, error);
+        let mode = file.path.metadata().map_err(unreadable)?.permissions().mode() & 0o777;
+        if matches!(fate, Fate::CopiedByUpdate | Fate::LeftOut) {
+            edits.hashes.insert(place.to_owned(), format!("{} {present}", file.hash));
+            let text = std::fs::read_to_string(&file.path).map_err(unreadable)?;
+            edits.pending.insert(place.to_owned(), EditedFile { mode, text });
+        } else if !self.is_dry {
+            let suffix = if fate == Fate::CopiedBeside { ".new" } else { "" };
+            // A replaced file keeps its mode.
+            let mode = (present.is_empty() || fate == Fate::CopiedBeside).then_some(mode);
+            let content = upload::file(file.path.clone(), std::sync::Arc::default());
+            let call = self.upload(&format!("/volumes/{place}{suffix}"));
+            self.ctx.client.send(&call.streamed_as(file_type(mode), content)).await?;
+        }
+        Ok(Some(fate))
     }
-    Ok(Some(fate))
+
+    fn upload(&self, path: &str) -> ApiCall {
+        ApiCall::post(&["grains", self.grain.as_str(), "upload"]).query("path", path)
+    }
+}
+
+/// Decides on a file by its hashes here, in the grain and in the last change. That of a missing file is empty.
+fn fate_of(local: &str, present: &str, last: &str, is_updated: bool) -> Option<Fate> {
+    let (last, replaced) = last.split_once(' ').unwrap_or((last, ""));
+    let is_unedited = local == last;
+    let is_untouched = [last, replaced].contains(&present) || present.is_empty() && !is_unedited;
+    match (is_untouched, is_unedited) {
+        _ if present == local => None,
+        (true, _) if is_updated => Some(Fate::CopiedByUpdate),
+        // The update that brought it was undone.
+        (true, true) => Some(Fate::LeftOut),
+        (true, false) => Some(Fate::Copied),
+        (false, true) => None,
+        (false, false) => Some(Fate::CopiedBeside),
+    }
 }
 
 /// Returns the hash of a file of a grain, if it exists.
@@ -261,7 +303,7 @@ impl Edits {
             let names = scrap_schema::strict::list(names) + more;
             let top = format!("{grain}:/volumes/_project");
             match fate {
-                Fate::Copied => None,
+                Fate::Copied | Fate::CopiedByUpdate => None,
                 Fate::CopiedBeside => Some(format!(
                     "grain {grain} has changed these files too, so yours get the suffix `.new`: {names}"
                 )),
@@ -274,5 +316,29 @@ impl Edits {
             }
         };
         self.fates.iter().filter_map(notice).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn edit_arrives_with_its_update_and_stays_away_after_the_undo() {
+        for (local, present, last, is_updated, expected) in [
+            ("new", "old", "old", false, Some(Fate::Copied)),
+            ("new", "old", "old", true, Some(Fate::CopiedByUpdate)),
+            ("new", "", "", true, Some(Fate::CopiedByUpdate)),
+            ("new", "own", "old", true, Some(Fate::CopiedBeside)),
+            ("new", "new", "new old", false, None),
+            ("new", "own", "new old", false, None),
+            ("new", "", "new old", false, None),
+            ("new", "old", "new old", false, Some(Fate::LeftOut)),
+            ("new", "old", "new old", true, Some(Fate::CopiedByUpdate)),
+            ("old", "old", "new old", false, None),
+            ("next", "old", "new old", false, Some(Fate::Copied)),
+        ] {
+            assert_eq!(fate_of(local, present, last, is_updated), expected, "{present}, {last}");
+        }
     }
 }

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use scrap_schema::spec::app::{
-    MountKind, PrivateValues, ProjectFile, ServiceMount, is_volume_path,
+    MountKind, PENDING_EDITS, PendingEdits, PrivateValues, ProjectFile, ServiceMount,
+    is_volume_path,
 };
 
 use super::output::log;
@@ -66,6 +68,22 @@ pub(super) fn update(plan: &Plan, values: &PrivateValues) -> Result<()> {
         }
     }
     if hashes == before { Ok(()) } else { record::store(RECORD, &hashes) }
+}
+
+/// Writes the edits that arrive with the version of a plan. A replaced file keeps its owner and its mode.
+pub(super) fn write_pending_edits(plan: &Plan) -> Result<()> {
+    let edits: Option<PendingEdits> = record::load(PENDING_EDITS);
+    let Some(edits) = edits.filter(|it| it.are_for(&plan.app)) else { return Ok(()) };
+    for (source, file) in edits.files.iter().filter(|(it, _)| is_volume_path(it)) {
+        let path = volumes::path_of(source)?;
+        let (mode, owner) = match fs::metadata(&path) {
+            Ok(about) => (about.mode(), (about.uid(), about.gid())),
+            Err(_) => (file.mode, owner_of(plan, source)?),
+        };
+        volumes::replace_file(&path, file.text.as_bytes(), mode, owner)
+            .cannot(format_args!("write `{source}`"))?;
+    }
+    fs::remove_file(PENDING_EDITS).cannot(format_args!("remove {PENDING_EDITS}"))
 }
 
 /// Returns whether a path follows the project. The secret has the target of a link, but a copied link stays one.

@@ -104,6 +104,7 @@ impl Setup {
             volumes::create_missing(plan, values, &renewed)?;
             layers::remove_outdated(plan)?;
             project_files::update(plan, values)?;
+            project_files::write_pending_edits(plan)?;
         }
         network::configure(&plan.app, layout, &running)?;
         let order = plan.app.start_order();
