@@ -5,8 +5,8 @@ step 1 'layer: the files of a service are in its dataset, and its caches are not
 diary 1
 in_diary 'mkdir /diary && echo entry >/diary/page && chown 33:34 /diary/page && rm /etc/nsswitch.conf && touch /run/cache'
 has_diary
-ls /tank/scrap/grains/*/rootfs/layers/web/upper/diary/page
-[ -z "$(find /tank/scrap/grains/*/rootfs/layers -name cache)" ]
+ls /var/lib/scrap/pool/grains/*/rootfs/layers/web/upper/diary/page
+[ -z "$(find /var/lib/scrap/pool/grains/*/rootfs/layers -name cache)" ]
 SH
 step 1 'layer: it is backed up, discarded by an update, and back after the undo' <<'SH'
 scrapctl --timeout 25m target create disk /var/tmp/repository --node node1
