@@ -55,7 +55,7 @@ fn assert_unchanged_outside(bench: &ProcessBench) {
     let names = fs::read_dir(root).unwrap().map(|entry| entry.unwrap().file_name());
     let mut names: Vec<_> = names.collect();
     names.sort();
-    assert_eq!(names, ["data", "run", "secret"]);
+    assert_eq!(names, ["data", "logs", "run", "secret"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
