@@ -57,9 +57,8 @@ async fn names_keep_their_certificates_through_moves_and_failovers() -> anyhow::
     assert_eq!(it.serial("login.home.test").await?, wildcard);
     socket.ping().await?;
 
-    let layer = it.ctl("files proxy:/layers/traefik").await?;
-    assert_eq!(layer.split_whitespace().last(), Some("definition.json"), "{layer}");
-    assert!(!layer.contains("copy"), "{layer}");
+    it.ctl("pull proxy:/layers/traefik/definition.json -").await?;
+    assert!(it.ctl("pull proxy:/layers/traefik/copied -").await.is_err(), "the image is copied");
 
     serve_clients(&it, &printed).await?;
     guard_names(&it).await?;

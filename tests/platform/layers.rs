@@ -93,9 +93,9 @@ async fn change_and_restore(lab: &Lab) -> anyhow::Result<()> {
 async fn edit_bound_directory(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
     let apply = async |parent: &str, version: u8| {
         let project = folder.join(parent).join("diary");
-        let compose = COMPOSE
-            .replace("name: diary\n", "")
-            .replace("VERSION: 1", &format!("VERSION: {version}"));
+        let compose = COMPOSE.replace("VERSION: 1", &format!("VERSION: {version}"));
+        let compose =
+            if parent == "other" { compose.replace("name: diary\n", "") } else { compose };
         let mounts = "    volumes: ['pages:/www', './conf:/conf']\nvolumes: {pages: {}}\n";
         fs::create_dir_all(project.join("conf"))?;
         fs::write(project.join("conf/format"), version.to_string())?;

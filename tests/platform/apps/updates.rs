@@ -132,6 +132,7 @@ pub(super) async fn update_by_policy(lab: &Lab, folder: &Path) -> anyhow::Result
     lab.wait_for_output(&["status"], "the nightly update of db fails").await?;
     let states = lab.ctl(&["services", "db"]).await?;
     assert!(states.lines().any(|it| it.starts_with("idle") && it.contains("stopped")), "{states}");
-    lab.ctl(&["rm", "db", "--purge", "--yes"]).await?;
+    // It is busy until the database alone has been tried, too.
+    lab.wait_for_output(&["rm", "db", "--purge", "--yes"], "permanently deleted").await?;
     lab.apply(&policy(2)).await.map(drop)
 }
