@@ -46,7 +46,7 @@ async fn assert_kept(lab: &Lab, after: &str) -> anyhow::Result<()> {
 }
 
 async fn keep_files_without_a_volume(datasets: &str) -> anyhow::Result<()> {
-    let spec = LabSpec::default().option("--timing", "fast").option("--datasets", datasets);
+    let spec = LabSpec::default().option("--datasets", datasets);
     let (lab, folder) = (Lab::start(spec).await?, tempfile::tempdir()?);
     let mut registry = start_registry(folder.path()).await?;
     lab.apply(&format!("{NETWORK}---\n{}", policy(2))).await?;
