@@ -113,5 +113,9 @@ async fn edit_bound_directory(lab: &Lab, folder: &Path) -> anyhow::Result<()> {
         let (state, output) = apply(parent, 2).await?;
         assert!(state == "1 1\n" && output.contains(message), "{state}{output}");
     }
+    fs::write(folder.join("first/diary/conf/format"), "3")?;
+    let file = folder.join("first/diary/compose.yaml").display().to_string();
+    lab.ctl(&["update", "diary", "-f", &file]).await?;
+    assert_eq!(shell(lab, "echo $VERSION $(cat /conf/format)").await?, "2 3\n");
     Ok(())
 }

@@ -14,7 +14,6 @@ use crate::cli::{ApplyArgs, FilesArgs, WaitArgs};
 use crate::client::call::ApiCall;
 use crate::failure::{CommandFailure, Result};
 use crate::render::changes;
-use crate::render::text::clean;
 
 mod sources;
 
@@ -226,7 +225,6 @@ async fn request(ctx: &Ctx, sources: &Sources, options: &Options, is_dry: bool) 
         let app = manifest.app().filter(|it| !own.is_new && it.incoming.is_none());
         let edits = edited::deliver(ctx, &local.folder, &mut project, app, is_dry).await?;
         let left_out = edits.notices(&project.name);
-        left_out.iter().for_each(|it| ctx.print.note(&format!("note: {}", clean(it))));
         notices.extend(project.notices.iter().map(ToString::to_string));
         differences.extend(own.differences.into_iter().chain(left_out));
         projects.push((project, own.manifest, edits));

@@ -15,7 +15,8 @@ use scrap_schema::spec::Workload;
 use scrap_schema::spec::app::{App, CONVERT_FOR, NEEDS_CONVERSION, Version};
 use serde::Serialize;
 
-use super::compose::Merged;
+use super::compose::{LocalProject, Merged};
+use super::data::edited;
 use super::grain::no_program;
 use super::kinds::Object as _;
 use super::names::GRAIN;
@@ -45,8 +46,11 @@ pub(super) async fn update(ctx: &Ctx, args: &UpdateArgs) -> Result<()> {
     }
     let (version, project) = new_version(ctx, &view, &args.images).await?;
     // Until the grain has this version, the next `apply` starts from the previous files.
-    if let Some(project) = &project {
-        compose::source::store(ctx, project).await;
+    if let Some((local, mut project)) = project {
+        let spec =
+            version.as_ref().map_or(view.spec.clone(), |it| it.applied_to(view.spec.clone()));
+        edited::deliver(ctx, &local.folder, &mut project, spec.app(), false).await?;
+        compose::source::store(ctx, &project).await;
     }
     let Some(version) = version else { return Ok(()) };
     let run = async |converts| {
@@ -80,7 +84,7 @@ async fn new_version(
     ctx: &Ctx,
     view: &GrainView,
     args: &NewImagesArgs,
-) -> Result<(Option<Version>, Option<Project>)> {
+) -> Result<(Option<Version>, Option<(LocalProject, Project)>)> {
     match args.file.is_empty() {
         true => Ok((pull_newer(ctx, view, args).await?, None)),
         false => version_in_file(ctx, view, args).await.map(|(version, it)| (version, Some(it))),
@@ -254,7 +258,9 @@ async fn check(ctx: &Ctx, name: Option<&Name>) -> Result<()> {
 
 pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<()> {
     let view = application(ctx, &args.grain.grain).await?;
-    let (Some(version), _) = new_version(ctx, &view, &args.images).await? else { return Ok(()) };
+    let (Some(version), project) = new_version(ctx, &view, &args.images).await? else {
+        return Ok(());
+    };
     let name = &view.metadata.name;
     let start: String = name.as_str().chars().take(40).collect();
     let twin = format!("{}-rehearsal", start.trim_end_matches('-')).parse::<Name>();
@@ -277,6 +283,11 @@ pub(super) async fn rehearse(ctx: &Ctx, args: &RehearseArgs) -> Result<()> {
     let tried = async {
         ctx.print.note(&format!("starting {twin} with the present version, without a network"));
         succeed(vec![cloned]).await?;
+        if let Some((local, mut project)) = project {
+            project.name = twin.clone();
+            let spec = version.applied_to(view.spec.clone());
+            edited::deliver(ctx, &local.folder, &mut project, spec.app(), false).await?;
+        }
         succeed(begin(ctx, &twin, &version, true).await?).await
     };
     let tried = tried.await;
@@ -301,8 +312,8 @@ async fn version_in_file(
     ctx: &Ctx,
     view: &GrainView,
     args: &NewImagesArgs,
-) -> Result<(Option<Version>, Project)> {
-    let local = compose::LocalProject::open(&args.file, None)?;
+) -> Result<(Option<Version>, (LocalProject, Project))> {
+    let local = LocalProject::open(&args.file, None)?;
     let (project, Merged { mut manifest, .. }) =
         compose::read_for_cluster(ctx, &local, MergeMode::Update).await?;
     let (name, found) = (&view.metadata.name, &manifest.metadata.name);
@@ -316,10 +327,10 @@ async fn version_in_file(
     app::pin_images(ctx, &mut manifest, true).await?;
     super::data::bound::prepare(ctx, (&local.folder, &project), &mut manifest, false).await?;
     app::store_secret(ctx, &manifest, &project.private).await?;
-    let ManifestKind::Grain(spec) = &manifest.kind else { return Ok((None, project)) };
+    let ManifestKind::Grain(spec) = &manifest.kind else { return Ok((None, (local, project))) };
     let version = Version::of(spec).filter(|version| !version.is_in(&view.spec));
     if version.is_none() {
         ctx.print.note(&format!("{name} runs the services of this file already"));
     }
-    Ok((version, project))
+    Ok((version, (local, project)))
 }

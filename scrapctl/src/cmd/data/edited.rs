@@ -21,6 +21,7 @@ use crate::client::upload;
 use crate::cmd::Ctx;
 use crate::cmd::compose::Folder;
 use crate::failure::{CommandFailure, Result};
+use crate::render::text::clean;
 
 /// Number of files of a project that are compared one by one. Their hashes are stored with the project.
 const FILES_MAX: usize = 500;
@@ -73,8 +74,8 @@ fn hash(content: &[u8]) -> String {
     format!("{:.12}", blake3::hash(content).to_hex())
 }
 
-/// Unless `is_dry`, copies the edited files of a project, and records their hashes. `app` is the new version of a grain
-/// that has its data.
+/// Unless `is_dry`, copies the edited files of a project, names the others, and records their hashes. `app` is the new
+/// version of a grain that has its data.
 pub(in crate::cmd) async fn deliver(
     ctx: &Ctx,
     folder: &Folder,
@@ -99,6 +100,9 @@ pub(in crate::cmd) async fn deliver(
                 .send(&to.upload(PENDING_EDITS).bytes("application/octet-stream", json))
                 .await?;
         }
+    }
+    for notice in edits.notices(&project.name) {
+        ctx.print.note(&format!("note: {}", clean(&notice)));
     }
     project.source.applied.iter_mut().for_each(|it| it.copied = Some(edits.hashes.clone()));
     Ok(edits)
