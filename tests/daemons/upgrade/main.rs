@@ -166,8 +166,8 @@ async fn check_missing_functions(
     new: &Release,
 ) -> anyhow::Result<()> {
     let overview = new.scrapctl(cluster, "cluster").await?;
-    let expected = "wait for the upgrade of bob to scrapd 0.1.7";
-    ensure!(overview.contains(expected), "`{expected}` is missing in:\n{overview}");
+    let expected = format!("wait for the upgrade of bob to scrapd {}", new.version);
+    ensure!(overview.contains(&expected), "`{expected}` is missing in:\n{overview}");
     if old.version != "0.1.0" {
         return Ok(());
     }
