@@ -248,7 +248,9 @@ impl Export<'_> {
             });
         }
         if spec.program().ingress.iter().any(|it| export::address_for(it).is_none()) {
-            note("ports with a host name or with `from` are published only on 127.0.0.1");
+            note(
+                "ports that only the proxy or some machines could reach are published only on 127.0.0.1",
+            );
         }
         if !rustix::process::geteuid().is_root() {
             note("all files belong to you; export as root to keep their owners");
