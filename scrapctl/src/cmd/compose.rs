@@ -124,17 +124,19 @@ impl LocalProject {
 
     /// Refuses a project that has only the name of its directory in common with another one on this machine, if Docker
     /// would keep their data apart. `former` is the origin of the project that the grain runs.
-    fn require_no_twin(&self, project: &Project, former: &str) -> Result<()> {
-        let is_beside = |it: &&Path| {
+    fn require_own_data(&self, project: &Project, former: &str) -> Result<()> {
+        let exists_elsewhere = |it: &&Path| {
             it.is_file() && it.parent() != self.folder.path.canonicalize().ok().as_deref()
         };
-        let Some(other) = former.strip_prefix(&machine_prefix()).map(Path::new).filter(is_beside)
+        let Some(other) =
+            former.strip_prefix(&machine_prefix()).map(Path::new).filter(exists_elsewhere)
         else {
             return Ok(());
         };
         let name = &project.name;
-        let renamed = scrap_compose::name_of(&self.names, &format!("not-{name}"), &self.folder);
-        if renamed.as_ref() == Some(name) || !has_data_in_project(&project.app) {
+        // A name that the files state is the same in any directory.
+        let stated = scrap_compose::name_of(&self.names, &format!("not-{name}"), &self.folder);
+        if stated.as_ref() == Some(name) || !has_data_in_project(&project.app) {
             return Ok(());
         }
         Err(CommandFailure::local_with_hint(
@@ -156,7 +158,7 @@ impl LocalProject {
     }
 }
 
-/// Returns the beginning of the origins on this machine.
+/// Returns the host name and the colon with which the origin of a local project begins.
 fn machine_prefix() -> String {
     format!("{}:", rustix::system::uname().nodename().to_string_lossy())
 }
@@ -279,7 +281,7 @@ pub(super) async fn merge(
         },
     };
     if let Some(former) = merged.former_origin.filter(|_| mode != MergeMode::Update) {
-        local.require_no_twin(project, &former)?;
+        local.require_own_data(project, &former)?;
     }
     project.source.applied = Some(merged.applied);
     let manifest = app::parse_manifest(&local.locate("x-scrap"), &merged.manifest)?;

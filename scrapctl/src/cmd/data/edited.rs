@@ -90,7 +90,7 @@ pub(in crate::cmd) async fn deliver(
         let is_updated = applied.is_some_and(|it| it.update.is_some());
         let to = Receiver { ctx, grain: &project.name, is_updated, is_dry };
         edits = files.deliver(&to, project, last).await;
-        // The grain can still have those of a failed attempt.
+        // An empty list replaces the pending edits of an update that has failed.
         let had_pending = last.into_iter().flatten().any(|(_, it)| it.contains(' '));
         if is_updated && !is_dry && (had_pending || !edits.pending.is_empty()) {
             let pending =
@@ -246,12 +246,14 @@ impl Receiver<'_> {
     }
 }
 
-/// Decides on a file by its hashes here, in the grain and in the last change. That of a missing file is empty.
+/// Returns what happens to a file. `local` and `present` are its hashes on this machine and in the grain, and a missing
+/// file has an empty one. `last` is the hash that was last applied. If an update has brought that version, a space and
+/// the hash of the replaced file follow.
 fn fate_of(local: &str, present: &str, last: &str, is_updated: bool) -> Option<Fate> {
     let (last, replaced) = last.split_once(' ').unwrap_or((last, ""));
-    let is_unedited = local == last;
-    let is_untouched = [last, replaced].contains(&present) || present.is_empty() && !is_unedited;
-    match (is_untouched, is_unedited) {
+    let was_applied = local == last;
+    let may_replace = [last, replaced].contains(&present) || present.is_empty() && !was_applied;
+    match (may_replace, was_applied) {
         _ if present == local => None,
         (true, _) if is_updated => Some(Fate::CopiedByUpdate),
         // The update that brought it was undone.
