@@ -142,6 +142,16 @@ pub fn stage(folder: &Path, data: &Path, keeper: &Path, plan: &Plan, base: u32) 
     }
 }
 
+/// Returns the directories of the node that the container needs at the same path. `/usr/local` can contain scripts with
+/// passwords, so it is among them only if it has a program that the supervisor runs.
+#[must_use]
+pub fn program_directories() -> Vec<String> {
+    cfg_select! {
+        target_os = "linux" => linux::program_directories(),
+        _ => Vec::new(),
+    }
+}
+
 /// Writes the plan that `service pause` compares with the present one. Blocks.
 ///
 /// # Errors

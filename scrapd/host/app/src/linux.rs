@@ -35,7 +35,7 @@ mod volumes;
 mod watcher;
 
 use image::Image;
-pub(crate) use stage::{missing_programs, stage};
+pub(crate) use stage::{missing_programs, program_directories, stage};
 
 /// The folder of the supervisor. It is in memory, and empty at each start of the container.
 const RUN: &str = "/run/supervisor";

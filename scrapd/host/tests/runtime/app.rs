@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use scrap_host::app::{
-    DEVICES, IMAGES, INSIDE, OWN_DEVICES, PROGRAM, Plan, PlannedImage, SCRATCH, stage,
+    DEVICES, IMAGES, INSIDE, OWN_DEVICES, PROGRAM, Plan, PlannedImage, SCRATCH,
+    program_directories, stage,
 };
 use scrap_host::net::{GATEWAY4, Interface};
 use scrap_host::runtime::{
@@ -128,9 +129,9 @@ impl AppBench {
         let mut mounts = vec![
             Mount { is_writable: true, scratch, ..Mount::read_only(self.path("layers"), SCRATCH) },
             Mount::read_only(folder, INSIDE),
-            Mount::read_only("/usr", "/usr"),
             Mount::read_only(self.path("secrets"), "/run/secrets"),
         ];
+        mounts.extend(program_directories().iter().map(|path| Mount::read_only(path, path)));
         mounts.extend(self.images().into_iter().chain(self.mounts.iter().cloned()));
         let (interface, devices) = (self.interface.clone(), self.devices.clone());
         let system = System { mounts, interface, devices, ..self.lxc.system() };

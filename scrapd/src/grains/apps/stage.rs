@@ -1,7 +1,5 @@
 //! Writes the plan of an application for its supervisor: before a start, and around the pause for an update.
 
-use std::path::Path;
-
 use scrap_decide::state::cluster::Grain;
 use scrap_host::app::{self, Plan};
 use scrap_host::runtime::{Device, Mount, Runtime as _};
@@ -43,8 +41,8 @@ pub(crate) async fn stage(
     mounts.extend([
         Mount { is_writable: true, scratch, ..Mount::read_only(folder.join(LAYERS), app::SCRATCH) },
         Mount::read_only(&folder, app::INSIDE),
-        Mount::read_only(Path::new("/usr"), "/usr"),
     ]);
+    mounts.extend(app::program_directories().iter().map(|path| Mount::read_only(path, path)));
     Ok(([app::PROGRAM, "supervise"].map(str::to_owned).to_vec(), mounts))
 }
 

@@ -3,7 +3,7 @@
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Uid, chownat, fchmod, fchown, mkdirat, openat};
 use rustix::io::Errno;
@@ -16,15 +16,29 @@ use crate::{Plan, put, remove_next_plan, write_plan};
 const FOLDERS: [&str; 8] = ["dev", "etc", "proc", "run", "sys", "tmp", "usr", "volumes"];
 /// Links to the folders of these names in `/usr`.
 const LINKS: [&str; 4] = ["bin", "lib", "lib64", "sbin"];
+/// The directories of `/usr` that belong to the packages of the node.
+const PACKAGED: [&str; 6] = ["bin", "lib", "lib64", "libexec", "sbin", "share"];
+/// The programs of the node that the supervisor runs, and their packages.
+const PROGRAMS: [(&str, &str); 3] = [("crun", "crun"), ("ip", "iproute2"), ("nft", "nftables")];
 const OPEN_FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 pub(crate) fn missing_programs() -> Option<String> {
-    let all = [("crun", "crun"), ("ip", "iproute2"), ("nft", "nftables")].into_iter();
-    let (programs, packages): (Vec<_>, Vec<_>) =
-        all.filter(|(name, _)| find_program(name.as_ref(), PATH.as_ref()).is_none()).unzip();
+    let missing = PROGRAMS.into_iter().filter(|(name, _)| find(name).is_none());
+    let (programs, packages): (Vec<_>, Vec<_>) = missing.unzip();
     let (names, packages) = (programs.join("`, `"), packages.join(" "));
     (!programs.is_empty())
         .then(|| format!("cannot find `{names}` in /usr: run `apt install {packages}` on the node"))
+}
+
+pub(crate) fn program_directories() -> Vec<String> {
+    let needs_local =
+        PROGRAMS.iter().filter_map(|(name, _)| find(name)).any(|it| it.starts_with("/usr/local"));
+    let names = PACKAGED.into_iter().chain(needs_local.then_some("local"));
+    names.map(|name| format!("/usr/{name}")).filter(|it| Path::new(it).is_dir()).collect()
+}
+
+fn find(program: &str) -> Option<PathBuf> {
+    find_program(program.as_ref(), PATH.as_ref())
 }
 
 pub(crate) fn stage(
@@ -88,6 +102,10 @@ fn create_root(data: &Path, base: u32) -> io::Result<()> {
     let (user, group) = (Uid::from_raw(about.uid()), Gid::from_raw(about.gid()));
     for name in FOLDERS {
         create_folder(&root, name, (user, group))?;
+    }
+    let usr = File::from(openat(&root, "usr", OPEN_FOLDER, Mode::empty())?);
+    for name in PACKAGED.into_iter().chain(["local"]) {
+        create_folder(&usr, name, (user, group))?;
     }
     for name in LINKS {
         match rustix::fs::symlinkat(format!("usr/{name}"), &root, name) {

@@ -26,6 +26,9 @@ async fn init_has_only_the_files_and_rights_of_its_service() {
         )
     };
     assert_eq!(bench.shell("one", &view("1")).await, bench.shell("one", &view("self")).await);
+    let (others, _) =
+        bench.lxc.run_inside(&["find", "/usr/local", "/usr/src", "-mindepth", "1"]).await;
+    assert!(!others.contains("/usr/local/") && others.contains("/usr/src"), "{others}");
     bench.stop().await;
     assert!(bench.log().await.contains("one has ended with exit status 0"));
 }
