@@ -416,6 +416,9 @@ pub struct RunReport {
     /// Set if the node has started the grain again by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_restart: Option<NodeRestart>,
+    /// The services of an application that a user has stopped, and those that wait for one of them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_services: BTreeSet<String>,
 }
 
 /// State of a copy, as the owner reports it.

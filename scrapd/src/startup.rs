@@ -166,6 +166,8 @@ async fn run_node(
     let renewals = core.spawn(agent::renewals(daemon.renewer(facts), stop.lease.clone()));
     let scrub_every = config.host.zfs.as_ref().map(|zfs| zfs.scrub_every).unwrap_or_default();
     let agent = tokio::spawn(agent::run(local.clone(), scrub_every, stop.tasks.clone()));
+    let updates = crate::grains::apps::update_regularly(local.clone(), daemon.leader.clone());
+    tokio::spawn(stop.tasks.clone().run_until_cancelled_owned(updates));
     let start = spawn_records(&local, &config, &stop.peers);
     spawn_reports(front, &daemon, &stop.tasks);
     let routes = api::routes(daemon.clone());

@@ -17,6 +17,7 @@ pub(crate) mod failover;
 mod follow;
 pub mod lease;
 pub mod migration;
+pub mod nightly;
 mod operations;
 mod orphans;
 pub mod pace;

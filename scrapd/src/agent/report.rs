@@ -143,6 +143,7 @@ fn run_report(state: &AgentState, id: GrainId, owned: Option<&Grain>) -> Option<
         last_exit,
         limits_error: limits_failure.map(|failure| failure.why.clone()),
         node_restart: owned.and_then(|grain| state.node_restarts.last_of(grain)).cloned(),
+        stopped_services: state.stopped_services.get(&id).cloned().unwrap_or_default(),
     })
 }
 

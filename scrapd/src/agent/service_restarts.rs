@@ -1,4 +1,4 @@
-//! Reports the restarts of the services of an application as events. Its supervisor counts them.
+//! Reports the restarts of the services of an application as events, and records which services are stopped.
 //!
 //! **Invariant:** a service causes at most one event in ten minutes. The next event covers the restarts in between.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use scrap_host::os::clock;
 use scrap_host::runtime::{Runtime as _, ServiceState};
-use scrap_schema::api::ServiceRestarts;
+use scrap_schema::api::{ServiceActivity, ServiceRestarts};
 use scrap_schema::id::GrainId;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
@@ -35,21 +35,24 @@ impl RestartReporter {
     /// Reports the services that were restarted since their last report.
     pub(super) async fn report(&mut self, local: &LocalNode) {
         let query = tokio::time::timeout(INSIDE_WITHIN, local.host.runtime.services(self.grain));
-        let services = query.await.ok().and_then(Result::ok).unwrap_or_default();
+        let Ok(Ok(mut services)) = query.await else { return };
+        // The grain determines the names and the reasons.
+        local.consensus.read(|cluster| {
+            let app = cluster.grains.get(&self.grain).and_then(|it| it.spec.app());
+            services.retain(|it| app.is_some_and(|app| app.services.contains_key(&it.name)));
+        });
+        let stopped = services.iter().filter(|it| it.activity == ServiceActivity::Inactive);
+        let stopped = stopped.map(|it| it.name.clone()).collect();
+        local.agent.with(|state| state.stopped_services.insert(self.grain, stopped));
         for ServiceState { name, restarts, .. } in services {
             let is_new = |it: &ServiceRestarts| {
                 it.at >= self.since && self.reported.get(&name) != Some(&it.at)
             };
             let Some(restarts) = restarts.filter(is_new) else { continue };
-            // The grain determines the name and the reason.
-            let is_known = local.consensus.read(|cluster| {
-                let app = cluster.grains.get(&self.grain).and_then(|it| it.spec.app());
-                app.is_some_and(|app| app.services.contains_key(&name))
-            });
             let reason = restarts.reason.chars().filter(|it| !it.is_control()).take(WORD_MAX);
             let restarts = ServiceRestarts { reason: reason.collect(), ..restarts };
             let at = restarts.at;
-            if is_known && report_service_restart(local, self.grain, &name, restarts).await {
+            if report_service_restart(local, self.grain, &name, restarts).await {
                 self.reported.insert(name, at);
             }
         }

@@ -39,6 +39,7 @@ use crate::local::host_alerts::report_problem;
 use crate::logging::{BoxError, chain};
 
 pub(crate) use stage::{stage, stage_again, stage_next};
+pub(crate) use window::update_regularly;
 
 /// Pause before a preparation is repeated that has failed or had to wait.
 const RETRY: Duration = Duration::from_secs(15);
@@ -80,11 +81,10 @@ impl Wanted {
     }
 }
 
-/// Starts the loops that prepare roots, remove unused images, and update applications.
+/// Starts the loops that prepare roots and remove unused images.
 pub(crate) fn start(local: &Arc<LocalNode>, tasks: &TaskTracker, shutdown: &CancellationToken) {
     tasks.spawn(prepare_regularly(local.clone(), shutdown.clone()));
     tasks.spawn(images::prune_regularly(local.clone(), shutdown.clone()));
-    tasks.spawn(window::update_regularly(local.clone(), shutdown.clone()));
 }
 
 /// Unpacks the images of the version that an update brings. The present one can run meanwhile.

@@ -112,6 +112,8 @@ pub struct AgentState {
     /// Grains with a health check task, by epoch and number of starts.
     pub(crate) watched: BTreeMap<GrainId, (Epoch, u64)>,
     pub(crate) restarts: BTreeMap<GrainId, (u32, Option<String>)>,
+    /// The services of each application that a user has stopped, as of the last health check.
+    pub(crate) stopped_services: BTreeMap<GrainId, BTreeSet<String>>,
     /// Why the daemon has started, and which grains this node has started again by itself.
     pub(crate) node_restarts: Restarts,
     /// The outages of the grains of this node.

@@ -421,6 +421,7 @@ impl SimMachine {
             last_exit: None,
             limits_error: None,
             node_restart: None,
+            stopped_services: [].into(),
         });
         let never_clean = CleanSince::default();
         let clean_since = self.clean_since.get(&grain).unwrap_or(&never_clean);

@@ -11,7 +11,7 @@ use super::{request, sh};
 
 /// Pushes further tags. The server of `1.38` damages the notes, serves them for a moment, and ends.
 const PUSH: &str = r#"push() { skopeo --insecure-policy copy --dest-tls-verify=false "oci:tags:$1" "docker://127.0.0.1:5000/library/$2"; }
-cp -a image tags
+cp -a image tags && push 1.37 busybox:1.35
 printf '#!/bin/sh\necho damaged >/srv/notes.txt; timeout 3 busybox httpd "$@"; echo bad schema; exit 1\n' >httpd
 chmod 755 httpd && umoci insert --image tags:1.37 --tag broken httpd /bin/httpd && push broken busybox:1.38
 umoci config --image tags:1.37 --tag good --config.env RELEASE=1.39 && push good busybox:1.39
@@ -21,6 +21,7 @@ for major in 15 16; do
 done"#;
 const MOVE_TAGS: &str = "umoci config --image tags:1.37 --tag moved --config.env RELEASE=moved
 skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:moved docker://127.0.0.1:5000/library/busybox:1.37
+skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:moved docker://127.0.0.1:5000/library/busybox:1.35
 skopeo --insecure-policy copy --dest-tls-verify=false oci:tags:16 docker://127.0.0.1:5000/library/postgres:15";
 const DATABASE: &str = "name: db
 x-scrap: {policy: test, resources: {disk: 1GiB}}
@@ -31,7 +32,7 @@ services:
     volumes: ['data:/data']
     init: true
   web: {image: 'busybox:1.37', command: [sleep, '1000000'], init: true}
-  idle: {image: 'busybox:1.37', command: [sleep, '1000000'], init: true}
+  idle: {image: 'busybox:1.35', command: [sleep, '1000000'], init: true}
 volumes: {data: {}}
 ";
 
@@ -132,6 +133,9 @@ pub(super) async fn update_by_policy(lab: &Lab, folder: &Path) -> anyhow::Result
     lab.wait_for_output(&["status"], "the nightly update of db fails").await?;
     let states = lab.ctl(&["services", "db"]).await?;
     assert!(states.lines().any(|it| it.starts_with("idle") && it.contains("stopped")), "{states}");
+    lab.ctl(&["start", "db", "--service", "idle"]).await?;
+    let untried = lab.ctl(&["exec", "db", "--service", "idle", "--", "env"]).await?;
+    assert!(!untried.contains("RELEASE=moved"), "{untried}");
     // It is busy until the database alone has been tried, too.
     lab.wait_for_output(&["rm", "db", "--purge", "--yes"], "permanently deleted").await?;
     lab.apply(&policy(2)).await.map(drop)

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::leader::nightly::{DueUpdate, is_refused, is_updating, next_due};
+use scrap_decide::state::cluster::Grain;
 use scrap_host::image::store::ImageError;
 use scrap_host::os::clock;
 use scrap_schema::api::PullBody;
 use scrap_schema::command::{Command, UpdateStep};
 use scrap_schema::feature::Feature;
 use scrap_schema::id::GrainId;
-use scrap_schema::operation::Work;
 use scrap_schema::spec::app::{App, Service, Version};
 use scrap_schema::time::Timestamp;
-use tokio_util::sync::CancellationToken;
 
 use super::{architectures, images};
+use crate::leader::LeaderState;
 use crate::local::LocalNode;
 use crate::local::host_alerts::report_problem;
 use crate::logging::{BoxError, chain};
@@ -25,65 +25,41 @@ const CHECK_EVERY: Duration = Duration::from_secs(20);
 /// Interval in which the leader checks whether an update has ended.
 const WAIT_PAUSE: Duration = Duration::from_secs(2);
 
-pub(super) async fn update_regularly(local: Arc<LocalNode>, shutdown: CancellationToken) {
+pub(crate) async fn update_regularly(local: Arc<LocalNode>, leader: LeaderState) {
     let mut checked: BTreeMap<GrainId, Timestamp> = BTreeMap::new();
     let mut pulls = architectures::Pulls::default();
-    let work = async {
-        loop {
-            tokio::time::sleep(CHECK_EVERY).await;
-            if local.consensus.leadership().borrow().is_leader {
-                pulls.complete(&local).await;
-            }
-            while local.consensus.leadership().borrow().is_leader
-                && let Some(grain) = local.consensus.read(|cluster| due(cluster, &mut checked))
-            {
-                if let Err(error) = update(&local, &grain).await {
-                    report(&local, &grain, &chain(error.as_ref())).await;
-                }
+    let is_leader = || local.consensus.leadership().borrow().is_leader;
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        if is_leader() {
+            pulls.complete(&local).await;
+        }
+        while is_leader() {
+            let now = clock::wall();
+            let due = local.consensus.read(|cluster| {
+                checked.retain(|grain, _| cluster.grains.contains_key(grain));
+                leader.with(|observed, _| next_due(cluster, observed, &checked, now))
+            });
+            let Some(due) = due else { break };
+            checked.insert(due.grain.id, now);
+            if let Err(error) = update(&local, &due).await {
+                report(&local, &due.grain, &chain(error.as_ref())).await;
             }
         }
-    };
-    shutdown.run_until_cancelled(work).await;
-}
-
-fn has_update(cluster: &Cluster) -> bool {
-    let mut all = cluster.operations.values();
-    all.any(|it| matches!(it.work, Work::Update { .. }) && !it.state.is_final())
-}
-
-fn may_update(grain: &Grain) -> bool {
-    let is_running = grain.is_free() && grain.should_run() && grain.started.is_some();
-    grain.spec.app().is_some()
-        && is_running
-        && grain.maintenance.is_none()
-        && !grain.backups.is_test
-}
-
-/// Returns a grain whose registry this leader has not asked in the present window, and records it.
-fn due(cluster: &Cluster, checked: &mut BTreeMap<GrainId, Timestamp>) -> Option<Grain> {
-    let now = clock::wall();
-    checked.retain(|grain, _| cluster.grains.contains_key(grain));
-    if has_update(cluster) {
-        return None;
     }
-    let is_due = |grain: &&Grain| {
-        let window = || cluster.policy_of(grain).updates.as_ref()?.open_since(now);
-        may_update(grain)
-            && window().is_some_and(|opened| checked.get(&grain.id).is_none_or(|at| *at < opened))
-    };
-    let grain = cluster.grains.values().find(is_due)?;
-    checked.insert(grain.id, now);
-    Some(grain.clone())
 }
 
 /// Pulls the present images of the tags, and begins an update if they are neither the running nor the undone ones.
 /// A service keeps the image that it has if the new one cannot be pulled, or if the owner refuses it.
-async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
+async fn update(
+    local: &LocalNode,
+    DueUpdate { grain, services }: &DueUpdate,
+) -> Result<(), BoxError> {
     let mut spec = grain.spec.clone();
     let Some(app) = spec.app_mut() else { return Ok(()) };
     let (before, own) = (app.clone(), grain.app.architecture.clone().or(app.architecture.clone()));
     let (mut errors, mut changed) = (BTreeMap::new(), Vec::new());
-    for (name, service) in &mut app.services {
+    for (name, service) in app.services.iter_mut().filter(|(name, _)| services.contains(*name)) {
         if let Err(error) = pin_current(local, &before, service, own.clone()).await {
             let why = images::one_sentence(&service.image, error).to_string();
             report(local, grain, &why).await;
@@ -123,15 +99,6 @@ async fn update(local: &LocalNode, grain: &Grain) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Returns whether a grain still runs these services as in `before`, because its owner has refused their update.
-fn is_refused(grain: &Grain, before: &App, part: &BTreeMap<String, Service>) -> bool {
-    let is_unchanged = |name| {
-        grain.spec.app().is_some_and(|it| it.services.get(name) == before.services.get(name))
-    };
-    may_update(grain)
-        && part.keys().all(|name| is_unchanged(name) && grain.app.update_errors.contains_key(name))
-}
-
 /// Replaces some services of a grain, and waits until this update has ended.
 async fn try_services(
     local: &LocalNode,
@@ -144,7 +111,7 @@ async fn try_services(
     let if_index = Some(grain.modified);
     let command = Command::UpdateGrain { grain: grain.id, if_index, labels, annotations, spec };
     local.consensus.propose_own(command).await?.outcome?;
-    while local.consensus.leadership().borrow().is_leader && local.consensus.read(has_update) {
+    while local.consensus.leadership().borrow().is_leader && local.consensus.read(is_updating) {
         tokio::time::sleep(WAIT_PAUSE).await;
     }
     Ok(())

@@ -165,6 +165,7 @@ impl AgentState {
         self.facts.runs.remove(&grain);
         self.facts.incomplete.remove(&grain);
         self.restarts.remove(&grain);
+        self.stopped_services.remove(&grain);
         self.node_restarts.forget(grain);
         self.log_starts.remove(&grain);
         self.start_indexes.remove(&grain);

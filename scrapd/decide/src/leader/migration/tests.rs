@@ -188,6 +188,7 @@ fn result_contains_why_the_grain_did_not_run_on_the_target() {
             last_exit: text(last_exit),
             limits_error: None,
             node_restart: None,
+            stopped_services: [].into(),
         };
         let problem = text(problem);
         let report = GrainReport { run: Some(run), problem, ..data("2.1", true, epoch) };

@@ -80,6 +80,7 @@ fn start_of_responding_grain_succeeds_only_while_it_is_healthy() {
             last_exit: None,
             limits_error: None,
             node_restart: None,
+            stopped_services: [].into(),
             unstable: false,
         };
         let report = GrainReport { run: Some(run), ..data("1.1", true, Epoch(1)) };

@@ -57,6 +57,7 @@ fn using(cpu: u64, memory_mib: u64, disk_gib: u64) -> GrainReport {
         last_exit: None,
         limits_error: None,
         node_restart: None,
+        stopped_services: [].into(),
     });
     report
 }

@@ -72,6 +72,7 @@ pub(super) fn running() -> GrainReport {
             last_exit: None,
             limits_error: None,
             node_restart: None,
+            stopped_services: [].into(),
         }),
         copies: [(NodeId(2), copy(800)), (NodeId(3), copy(500))].into(),
         problem: None,
