@@ -11,6 +11,8 @@ use crate::{Project, Reader, Remark};
 
 pub(crate) const COPIED_ONCE: &str =
     "these paths are copied to the grain at their first use, and are not shared with this machine";
+pub(crate) const EDITS_ARRIVE: &str = "these paths are copied to the grain at their first use, and each `apply` brings \
+    your edits of text files. What services write is only in the grain";
 pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push FILE GRAIN:/volumes/_project/DIR` and `pull`, \
     and a service's own data with `--keep-owners`: docs/files.md; to mount a shared volume instead, see docs/volumes.md#compose-files";
 
@@ -102,7 +104,7 @@ impl Reader<'_> {
     pub(crate) fn copy_large(&mut self, at: &Node, (path, source): (&str, &str), reason: String) {
         let hash = self.is_only_read(source).then(|| self.files.hash(&self.expand_home(path)));
         let Some(hash) = hash.flatten() else {
-            self.note_item(at, COPIED_ONCE, path, EXCHANGE);
+            self.note_item(at, EDITS_ARRIVE, path, EXCHANGE);
             return self.copy_later(at, path, source, InSecret::Impossible(reason));
         };
         let name = source.rsplit('/').next().unwrap_or_default();

@@ -55,6 +55,8 @@ pub struct Change<'a> {
     pub is_recorded: bool,
     /// Whether a restore has given the grain other variables or files than those of `base`.
     pub is_restored: bool,
+    /// Whether the project has replaced all passwords of `base`.
+    pub has_other_passwords: bool,
     /// The services that have had the data before the present ones, oldest first.
     pub earlier: Vec<&'a BTreeMap<String, Service>>,
     /// What the user has asked for.
@@ -65,8 +67,17 @@ impl<'a> Change<'a> {
     /// Returns the change of a grain whose history is not known.
     #[must_use]
     pub fn new(definition: &'a Value, present: Option<&'a Manifest>, mode: MergeMode) -> Self {
-        let (is_recorded, is_restored, earlier) = Default::default();
-        Self { definition, present, base: None, is_recorded, is_restored, earlier, mode }
+        let (base, is_recorded, is_restored, has_other_passwords, earlier) = Default::default();
+        Self {
+            definition,
+            present,
+            base,
+            is_recorded,
+            is_restored,
+            has_other_passwords,
+            earlier,
+            mode,
+        }
     }
 
     /// Returns the new manifest as JSON, without digests. Only `x-scrap` can make it invalid.
@@ -111,7 +122,8 @@ impl<'a> Change<'a> {
             true => has_other_names && programs(old).is_disjoint(&programs(&new)),
             false => {
                 replaces_program(old) && replaces_program(running)
-                    || last.is_some() && (has_other_names || has_other_data)
+                    || last.is_some()
+                        && (has_other_names || has_other_data || self.has_other_passwords)
             }
         };
         if !is_unrelated || self.mode == MergeMode::Update {

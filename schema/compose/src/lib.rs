@@ -44,6 +44,7 @@ mod values;
 mod yaml;
 
 pub use bound::{BoundPath, InSecret};
+pub use mounts::split_place;
 pub use older::{FIXED_SIZES_HINT, fixed_sizes, fixed_sizes_note};
 pub use remarks::Remark;
 

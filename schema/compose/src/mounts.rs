@@ -74,6 +74,19 @@ fn source_of(path: &str) -> String {
     join(&area, rest.trim_start_matches('/'))
 }
 
+/// Splits the place of a bound path into the beginning of this path, such as `../`, and the rest.
+#[must_use]
+pub fn split_place(place: &str) -> Option<(String, &str)> {
+    let (area, rest) = place.split_once('/').unwrap_or((place, ""));
+    let start = match area {
+        "_host" => "/".to_owned(),
+        "_home" => "~/".to_owned(),
+        "_project" => String::new(),
+        _ => "../".repeat(area.strip_prefix("_parent")?.parse::<u8>().ok()?.into()),
+    };
+    Some((start, rest))
+}
+
 pub(crate) fn mount(kind: MountKind, source: &str, target: &str) -> ServiceMount {
     ServiceMount::new(kind, source.to_owned(), join("/", target))
 }

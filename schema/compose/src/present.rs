@@ -9,6 +9,7 @@ use scrap_schema::spec::app::{MountKind, Service, ServiceMount, is_hashed_copy};
 use scrap_schema::strict::list;
 
 use crate::change::Refused;
+use crate::source::names_a_secret;
 use crate::yaml::{Node, Source};
 use crate::{Project, Reader};
 
@@ -35,6 +36,18 @@ impl Project {
             message: format!("{}: {LOST}: {names}", first.file),
             hint: RESTORE.to_owned(),
         })
+    }
+
+    /// Returns whether both projects have passwords of the same names, and none of these is equal. Two installations of
+    /// one application often differ in nothing else.
+    #[must_use]
+    pub fn has_other_passwords_than(&self, other: &Self) -> bool {
+        let passwords = self.private.variables.iter().filter(|(name, _)| names_a_secret(name));
+        let mut pairs = passwords
+            .filter_map(|(name, value)| Some((value, other.private.variables.get(name)?)))
+            .filter(|(new, old)| !new.is_empty() && !old.is_empty())
+            .peekable();
+        pairs.peek().is_some() && pairs.all(|(new, old)| new != old)
     }
 }
 
@@ -105,7 +118,7 @@ impl Reader<'_> {
         };
         if is_data(&before) && is_data(mount) && !self.has_volume(&mount.source) {
             let message = format!(
-                "gets a new volume at `{}`, and its data stays in `/volumes/{}`",
+                "gets another volume at `{}`, and its present data stay in `/volumes/{}`",
                 mount.target, before.source
             );
             self.note(at, &message, "to keep using them, give the volume its previous key or path");

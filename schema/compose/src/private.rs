@@ -12,7 +12,7 @@ use scrap_schema::spec::app::{
     MountKind, PrivateValues, ProjectFile, ServiceMount, is_volume_path,
 };
 
-use crate::bound::{COPIED_ONCE, EXCHANGE, InSecret};
+use crate::bound::{EDITS_ARRIVE, EXCHANGE, InSecret};
 use crate::load::join;
 use crate::mounts::mount;
 use crate::yaml::{Node, TOO_LARGE, spend};
@@ -213,7 +213,7 @@ impl Reader<'_> {
                     } else if found == PrivateValues::default() {
                         self.note_item(&at, NOT_SHARED, &path, EXCHANGE);
                     } else {
-                        self.note_item(&at, COPIED_ONCE, &path, EXCHANGE);
+                        self.note_item(&at, EDITS_ARRIVE, &path, EXCHANGE);
                     }
                     self.state.private.files.extend(found.files);
                     self.state.private.directories.extend(found.directories);

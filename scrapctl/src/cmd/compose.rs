@@ -14,6 +14,7 @@ use scrap_schema::version::DaemonVersion;
 use serde::Serialize;
 use serde_json::json;
 
+use super::data::edited::{CopiedOnce, Hashes};
 use super::{Ctx, app, show};
 use crate::cli::{ComposeCommand, ExecArgs};
 use crate::failure::{CommandFailure, Result};
@@ -122,17 +123,26 @@ impl LocalProject {
         Some(format!("{}{}", machine_prefix(), path.display()))
     }
 
-    /// Refuses a project that has only the name of its directory in common with another one on this machine, if Docker
-    /// would keep their data apart. `former` is the origin of the project that the grain runs.
-    fn require_own_data(&self, project: &Project, former: &str) -> Result<()> {
-        let exists_elsewhere = |it: &&Path| {
-            it.is_file() && it.parent() != self.folder.path.canonicalize().ok().as_deref()
+    /// Refuses a project that has only the name of its directory in common with another one, if Docker would keep their
+    /// data apart. `former` is the origin of the project that the grain runs, and `copied` has the hashes of its files.
+    fn require_own_data(
+        &self,
+        project: &Project,
+        former: &str,
+        copied: Option<&Hashes>,
+    ) -> Result<()> {
+        let is_another = match former.strip_prefix(&machine_prefix()).map(Path::new) {
+            Some(file) => {
+                file.is_file() && file.parent() != self.folder.path.canonicalize().ok().as_deref()
+            }
+            None if self.folder.is_checkout() => false,
+            None => {
+                copied.is_some_and(|it| CopiedOnce::read(&self.folder, project).has_other_data(it))
+            }
         };
-        let Some(other) =
-            former.strip_prefix(&machine_prefix()).map(Path::new).filter(exists_elsewhere)
-        else {
+        if !is_another {
             return Ok(());
-        };
+        }
         let name = &project.name;
         // A name that the files state is the same in any directory.
         let stated = scrap_compose::name_of(&self.names, &format!("not-{name}"), &self.folder);
@@ -140,7 +150,7 @@ impl LocalProject {
             return Ok(());
         }
         Err(CommandFailure::local_with_hint(
-            format!("grain {name} has the data of `{}`", clean(&other.display().to_string())),
+            format!("grain {name} has the data of `{}`", clean(former)),
             format!(
                 "write another `name:` at the top of the compose file, or `name: {name}` if it is the same project"
             ),
@@ -281,7 +291,7 @@ pub(super) async fn merge(
         },
     };
     if let Some(former) = merged.former_origin.filter(|_| mode != MergeMode::Update) {
-        local.require_own_data(project, &former)?;
+        local.require_own_data(project, &former, merged.applied.copied.as_ref())?;
     }
     project.source.applied = Some(merged.applied);
     let manifest = app::parse_manifest(&local.locate("x-scrap"), &merged.manifest)?;

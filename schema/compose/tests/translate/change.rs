@@ -225,6 +225,25 @@ fn project_from_another_place_must_resemble_the_grain() {
 }
 
 #[test]
+fn installations_of_one_application_differ_by_their_passwords() {
+    let compose = services(
+        "a: {image: x, environment: {DB_PASSWORD: '${DB_PASSWORD}', TOKEN: '${TOKEN}', TZ: '${TZ}'}}",
+    );
+    let project = |env: &str| accepted(run(&compose, &[(".env", &env.replace(' ', "\n"))]));
+    let first = project("DB_PASSWORD=a TOKEN=b TZ=UTC");
+    for (env, is_other) in [
+        ("DB_PASSWORD=a TOKEN=b TZ=CET", false),
+        ("DB_PASSWORD=c TOKEN=b TZ=UTC", false),
+        ("DB_PASSWORD=c TOKEN=d TZ=UTC", true),
+        ("DB_PASSWORD= TOKEN= TZ=UTC", false),
+    ] {
+        assert_eq!(project(env).has_other_passwords_than(&first), is_other, "{env}");
+    }
+    let inline = |it| accepted(run(&with(&format!("environment: {{DB_PASSWORD: {it}}}")), &[]));
+    assert!(inline("first-secret").has_other_passwords_than(&inline("other-secret")));
+}
+
+#[test]
 fn variable_with_a_default_is_missed_with_its_file() {
     let compose = services("a: {image: 'x:${TAG:-latest}'}");
     let last = accepted(run(&compose, &[(".env", "TAG=2\nUNUSED=a")])).source;

@@ -171,10 +171,7 @@ fn volume_keeps_its_data_under_a_new_key_if_its_name_stays() {
         let present = accepted(run(project("old", before), &[])).app;
         let changed = accepted(replace(Some(&present), project("new", after), &[]));
         assert_eq!(field(&changed, "/mounts/0/source"), source, "{after}");
-        assert_eq!(
-            text(&changed.notices).contains("its data stays in `/volumes/old`"),
-            source == "new"
-        );
+        assert_eq!(text(&changed.notices).contains("data stay in `/volumes/old`"), source == "new");
     }
 }
 

@@ -4,13 +4,15 @@
 //! services change too, their update replaces it, so that an undo brings it back.
 //!
 //! **Never:** remove a file, or copy from a directory in which a binary file has changed. It can be that of a database.
+//! Nor copy from an absolute path, where another machine has other files.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use scrap_compose::{Files as _, Project};
+use scrap_archive::mirror::write_index;
+use scrap_compose::{Files as _, Project, split_place};
 use scrap_schema::api::file_type;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
@@ -138,6 +140,18 @@ fn read_tree(top: (String, PathBuf), limit: usize) -> (BTreeMap<String, LocalFil
     (files, pending.is_empty())
 }
 
+/// Hashes the names, sizes and modification times in a directory that is too large to read.
+fn hash_of_times(directory: &Path) -> Option<String> {
+    let mut hasher = blake3::Hasher::new();
+    write_index(&std::fs::File::open(directory).ok()?, ".".as_ref(), &mut hasher).ok()?;
+    Some(format!("{:.12}", hasher.finalize().to_hex()))
+}
+
+/// Returns whether a place is that of a path which names other files on another machine.
+fn is_absolute(place: &str) -> bool {
+    split_place(place).is_some_and(|(start, _)| start.starts_with(['/', '~']))
+}
+
 impl CopiedOnce {
     pub(in crate::cmd) fn read(folder: &Folder, project: &Project) -> Self {
         let mounts = project.app.services.values().flat_map(|it| &it.mounts);
@@ -148,19 +162,35 @@ impl CopiedOnce {
             .retain(|it| !all.iter().any(|outer| outer != it && Path::new(it).starts_with(outer)));
         let limit = FILES_MAX / places.len().max(1);
         let read = |place: &String| {
-            let relative = Path::new(place).strip_prefix("_project").ok()?.to_str()?;
-            let path = folder.resolve(relative).ok()?.canonicalize().ok()?;
-            if folder.outer_link(relative).is_some() {
+            let (start, rest) = split_place(place)?;
+            let local = match start.as_str() {
+                "~/" => format!("{}/{rest}", folder.variable("HOME")?),
+                _ => format!("{start}{rest}"),
+            };
+            let path = folder.resolve(&local).ok()?.canonicalize().ok()?;
+            if folder.outer_link(&local).is_some() {
                 return None;
             }
             let (mut files, is_complete) = read_tree((place.clone(), path.clone()), limit);
-            // The directory itself stands for its other files.
-            if let Some(hash) = (!is_complete).then(|| folder.hash(relative)).flatten() {
+            // The directory itself stands for its other files. A checkout has no lasting times.
+            let hash_all = || {
+                folder
+                    .hash(&local)
+                    .or_else(|| hash_of_times(&path).filter(|_| !folder.is_checkout()))
+            };
+            if let Some(hash) = (!is_complete).then(hash_all).flatten() {
                 files.insert(format!("{place}/"), LocalFile { path, hash, is_text: false });
             }
             (!files.is_empty()).then(|| (place.clone(), files))
         };
         Self(places.into_iter().filter_map(read).collect())
+    }
+
+    /// Returns whether a binary file differs from those in `last`. Unlike a clone of a repository, a second installation
+    /// has such files.
+    pub(in crate::cmd) fn has_other_data(&self, last: &Hashes) -> bool {
+        let mut files = self.0.values().flatten().filter(|(place, _)| !place.ends_with('/'));
+        files.any(|(place, file)| !file.is_text && last.get(place) != Some(&file.hash))
     }
 
     pub(in crate::cmd) fn hashes(&self) -> Hashes {
@@ -190,7 +220,9 @@ impl CopiedOnce {
                             .is_ok_and(|it| it != Some(file.hash.clone()))
                             .then_some(Fate::LeftOut))
                     }
-                    Some(_) if is_in_use || !file.is_text => Ok(Some(Fate::LeftOut)),
+                    Some(_) if is_in_use || !file.is_text || is_absolute(top) => {
+                        Ok(Some(Fate::LeftOut))
+                    }
                     Some(_) => to.receive(&mut edits, place, file, old.get(place)).await,
                 };
                 if fate.is_err() {
@@ -303,31 +335,74 @@ impl Edits {
 
     /// Names the edits that do not reach the services.
     pub(in crate::cmd) fn notices(&self, grain: &Name) -> Vec<String> {
-        let notice = |(fate, places): (&Fate, &Vec<String>)| {
-            let names = places.iter().take(NAMED_MAX).map(|it| it.trim_start_matches("_project/"));
-            let more = if places.len() > NAMED_MAX { ", and more" } else { "" };
-            let names = scrap_schema::strict::list(names) + more;
-            let top = format!("{grain}:/volumes/_project");
-            match fate {
-                Fate::Copied | Fate::CopiedByUpdate => None,
-                Fate::CopiedBeside => Some(format!(
-                    "grain {grain} has changed these files too, so yours get the suffix `.new`: {names}"
-                )),
-                Fate::LeftOut => Some(format!(
-                    "grain {grain} keeps its own version of {names}; to replace one: scrapctl push FILE {top}/FILE"
-                )),
-                Fate::Removed => Some(format!(
-                    "grain {grain} keeps {names}, which you have removed; to remove one: scrapctl files rm {top}/FILE"
-                )),
+        let mut notices = Vec::new();
+        for (fate, places) in &self.fates {
+            let area = |place: &String| place.split('/').next().unwrap_or_default().to_owned();
+            for places in places.chunk_by(|one, other| area(one) == area(other)) {
+                notices
+                    .extend(places.first().and_then(|it| notice(grain, *fate, &area(it), places)));
             }
-        };
-        self.fates.iter().filter_map(notice).collect()
+        }
+        notices
+    }
+}
+
+/// Names files with the same fate, whose places are in the same directory of `/volumes`.
+fn notice(grain: &Name, fate: Fate, area: &str, places: &[String]) -> Option<String> {
+    let names = places.iter().take(NAMED_MAX).filter_map(|it| Some(split_place(it)?.1));
+    let more = if places.len() > NAMED_MAX { ", and more" } else { "" };
+    let (start, _) = split_place(area)?;
+    let directory = if start.is_empty() { String::new() } else { format!(" in `{start}`") };
+    let names = scrap_schema::strict::list(names) + more + &directory;
+    let copy = format!("{grain}:/volumes/{area}/FILE");
+    match fate {
+        Fate::Copied | Fate::CopiedByUpdate => None,
+        Fate::CopiedBeside => Some(format!(
+            "grain {grain} has changed these files too, so yours get the suffix `.new`: {names}"
+        )),
+        Fate::LeftOut => Some(format!(
+            "grain {grain} keeps its own version of {names}; to replace one: scrapctl push {start}FILE {copy}"
+        )),
+        Fate::Removed => Some(format!(
+            "grain {grain} keeps {names}, which you have removed; to remove one: scrapctl files rm {copy}"
+        )),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn edit_is_seen_outside_of_the_project_and_in_a_directory_of_any_size() {
+        let top = tempfile::tempdir().unwrap();
+        let write = |path: &str, content: &str| {
+            let path = top.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, content).unwrap();
+        };
+        let binds = format!("'./large:/a', '../common:/b', '{}/host:/c'", top.path().display());
+        write("app/compose.yaml", &format!("services: {{a: {{image: x, volumes: [{binds}]}}}}"));
+        (0..FILES_MAX).for_each(|number| write(&format!("app/large/{number}"), ""));
+        let library = std::fs::File::create(top.path().join("app/large/library")).unwrap();
+        library.set_len(1 << 30).unwrap();
+        let edited = ["app/large/sub/a.conf", "common/b.conf", "host/c.conf"];
+        edited.iter().for_each(|path| write(path, "old"));
+        let folder = Folder::new(top.path().join("app"), None);
+        let project = scrap_compose::translate(&["compose.yaml".to_owned()], "x", &folder, None);
+        let project = project.ok().unwrap();
+        let read = || CopiedOnce::read(&folder, &project);
+        for path in edited {
+            let before = read().hashes();
+            assert_eq!(read().hashes(), before);
+            write(path, "edited");
+            assert_ne!(read().hashes(), before, "{path}");
+            assert!(!read().has_other_data(&before));
+        }
+        let before = read().hashes();
+        write("common/data.db", "\0");
+        assert!(read().has_other_data(&before));
+    }
 
     #[test]
     fn edit_arrives_with_its_update_and_stays_away_after_the_undo() {

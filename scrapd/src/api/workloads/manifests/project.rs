@@ -62,13 +62,19 @@ pub(super) fn merge_files(
     let mut change = change_of(history, &applied.definition, base.as_ref(), mode);
     change.is_restored &= edit.is_none();
     let is_same_origin = last.is_some_and(|it| it.origin.is_some() && it.origin == applied.origin);
-    change.require_related(is_same_origin).map_err(conflict)?;
     let project = translate(history, files);
+    let former_origin = last.and_then(|it| it.origin.clone()).filter(|_| !is_same_origin);
+    let has_moved = former_origin.is_some() && applied.origin.is_some();
+    if has_moved && let Some((new, base)) = project.as_ref().zip(base.as_ref()) {
+        let old = translate(history, &base.stored.source);
+        change.has_other_passwords = old.is_some_and(|old| new.has_other_passwords_than(&old));
+    }
+    change.require_related(is_same_origin).map_err(conflict)?;
     if let Some((project, base)) = project.as_ref().zip(base.as_ref()) {
         project.require_variables_of(&base.stored.source).map_err(conflict)?;
     }
     let mut merged = finish(history, &change, applied.clone())?;
-    merged.former_origin = last.and_then(|it| it.origin.clone()).filter(|_| !is_same_origin);
+    merged.former_origin = former_origin;
     merged.applied.copied = last.and_then(|it| it.copied.clone());
     if mode == MergeMode::Update {
         let settings = base.as_ref().map_or_else(|| json!({}), |it| it.definition.clone());
