@@ -173,7 +173,7 @@ pub struct ClusterView {
     /// failover, or the maintenance of a grain. They do not affect `health`.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub notices: Vec<String>,
-    /// The reasons and then the notices, with codes. Absent in responses of older versions.
+    /// The reasons and then the notices, with codes.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub findings: Vec<Finding>,
     /// The leader, if one is known.
@@ -213,7 +213,7 @@ pub struct ClusterView {
     /// Grains that need a lease and do not run under it yet. They do not fail over automatically.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub arming: Vec<Name>,
-    /// Age of the backups and restore tests. Absent in responses of older versions.
+    /// Age of the backups and restore tests.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub backups: Option<BackupSummary>,
 }

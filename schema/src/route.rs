@@ -44,7 +44,7 @@ pub struct RouteCheck {
 pub struct RouteCertificate {
     /// The end of its validity.
     pub expires: Timestamp,
-    /// The whole length of its validity. Nodes before version 0.1.7 do not report it.
+    /// The whole length of its validity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub validity: Option<Span>,
     /// The name of the authority that has signed it.

@@ -45,7 +45,7 @@ pub enum InSecret {
 }
 
 impl Project {
-    /// Adapts the project to a client or a cluster that cannot copy bound paths. `hint` names one that can.
+    /// Adapts the project to a client that cannot copy bound paths. `hint` names one that can.
     pub fn without_copies(&mut self, hint: &str) {
         for BoundPath { path, source, in_secret, place: (file, line), replaces } in
             self.bound.drain(..)

@@ -54,9 +54,6 @@ impl Project {
         if let Some(name) = network {
             spec["network"] = json!({"name": name});
         }
-        if self.has_older_nodes && present.is_none() {
-            spec["resources"] = json!(crate::fixed_sizes(&self.app));
-        }
         let mut metadata = json!({"name": self.name});
         for (key, value) in &self.extension {
             // The spec has the names of manifests, and must not get a key under both names.

@@ -26,7 +26,6 @@ mod image;
 mod load;
 mod mounts;
 mod network;
-mod older;
 mod passwords;
 mod ports;
 mod present;
@@ -45,7 +44,6 @@ mod yaml;
 
 pub use bound::{BoundPath, InSecret};
 pub use mounts::split_place;
-pub use older::{FIXED_SIZES_HINT, fixed_sizes, fixed_sizes_note};
 pub use remarks::Remark;
 
 /// Limit of the memory for documents, the copies of their aliases, and the values of variables.
@@ -117,8 +115,6 @@ pub struct Project {
     pub missing: Vec<Remark>,
     /// The variables that the project has asked for, and that have no value.
     unset: BTreeSet<String>,
-    /// Whether a node of the cluster is older than version 0.1.7.
-    has_older_nodes: bool,
 }
 
 /// Returns whether a text is meant as a compose file, even if it has errors.
@@ -185,7 +181,6 @@ pub fn translate(
             notices: state.notices.finish(),
             missing: state.missing.finish(),
             unset: reader.unset.into_inner(),
-            has_older_nodes: false,
         }),
         _ => Err(state.errors.finish()),
     }

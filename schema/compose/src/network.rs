@@ -295,7 +295,7 @@ fn add_domain(app: &mut App, network: &str, domain: &str) {
 }
 
 /// Puts all services into the one network that an application without `networks` has.
-pub(crate) fn merge_networks(app: &mut App) {
+fn merge_networks(app: &mut App) {
     let subnet = std::mem::take(&mut app.networks).into_values().find_map(|it| it.subnet);
     app.subnet = app.subnet.or(subnet);
     for (name, service) in &mut app.services {

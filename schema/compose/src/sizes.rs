@@ -3,12 +3,10 @@
 //! **Invariant:** an existing grain keeps each size that `x-scrap` does not set.
 
 use scrap_schema::manifest::{Manifest, ManifestKind};
-use scrap_schema::spec::{Amounts, GrainSpec};
+use scrap_schema::spec::GrainSpec;
 use scrap_schema::unit::Bytes;
 
-use crate::{FIXED_SIZES_HINT, Project, Remark, fixed_sizes_note};
-
-const KEYS: [&str; 3] = ["cpu", "memory", "disk"];
+use crate::{Project, Remark};
 
 pub(crate) fn spec_of(manifest: &Manifest) -> Option<&GrainSpec> {
     if let ManifestKind::Grain(spec) = &manifest.kind { Some(spec) } else { None }
@@ -18,10 +16,6 @@ impl Project {
     /// Adds the notices about fixed limits. `manifest` is what the project makes of `present`.
     pub fn note_sizes(&mut self, present: Option<&Manifest>, manifest: &Manifest) {
         let Some(spec) = spec_of(manifest) else { return };
-        if self.has_older_nodes && present.is_none() && !KEYS.iter().all(|key| self.sets(key)) {
-            let message = fixed_sizes_note(spec.amounts_or(Amounts::default()));
-            self.add_notice(message, FIXED_SIZES_HINT);
-        }
         let (cpu, memory, pids) = (spec.resources.cpu, spec.resources.memory, spec.pids());
         let mut low = Vec::new();
         for (name, service) in &self.app.services {
@@ -51,13 +45,11 @@ impl Project {
             );
         }
         for (key, message) in low {
-            let hint = match key == "pids" || self.has_older_nodes {
-                true => format!("raise `{key}` in `x-scrap.resources`"),
-                false => {
-                    format!("set `x-scrap: {{resources: {{{key}: auto}}}}`, or a higher limit")
-                }
+            let hint = match key {
+                "pids" => format!("raise `{key}` in `x-scrap.resources`"),
+                _ => format!("set `x-scrap: {{resources: {{{key}: auto}}}}`, or a higher limit"),
             };
-            self.add_notice(message, &hint);
+            self.notices.push(Remark::about(format!("grain {}", self.name), message, &hint));
         }
     }
 
@@ -78,9 +70,5 @@ impl Project {
     /// Returns whether `x-scrap` sets a key of `resources`.
     fn sets(&self, key: &str) -> bool {
         self.extension.get("resources").and_then(|it| it.get(key)).is_some_and(|it| !it.is_null())
-    }
-
-    fn add_notice(&mut self, message: String, hint: &str) {
-        self.notices.push(Remark::about(format!("grain {}", self.name), message, hint));
     }
 }

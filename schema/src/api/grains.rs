@@ -214,7 +214,7 @@ pub struct Condition {
     pub reason: ConditionReason,
     /// Reason in one sentence.
     pub message: String,
-    /// How important the reason is. Absent in responses of older versions.
+    /// How important the reason is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Since when the reason holds, if the cluster has recorded this.

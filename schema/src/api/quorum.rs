@@ -58,7 +58,7 @@ pub struct MemberView {
     /// Effect of losing this node now. Absent if the node is unreachable, or if the responding node is not the leader.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub if_lost: Option<String>,
-    /// Version of its daemon. Absent if the responding node runs version 0.1.0.
+    /// Version of its daemon.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub version: Option<String>,
 }

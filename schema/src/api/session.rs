@@ -18,8 +18,7 @@ pub struct SessionView {
     pub user: Option<SessionUser>,
     /// Whether users can log in with an identity provider.
     pub provider: bool,
-    /// The host names of the dashboard that have a trusted certificate, which browsers require for passkeys. Empty while
-    /// a node is too old.
+    /// The host names of the dashboard that have a trusted certificate, which browsers require for passkeys.
     #[serde(default)]
     pub passkey_hosts: Vec<String>,
     /// The address of the dashboard under the first of these names.

@@ -27,7 +27,7 @@ pub struct SnapshotView {
     /// The name that a user gave it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<Name>,
-    /// Its name on the storage. Absent if the node has an older version.
+    /// Its name on the storage.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     #[schema(value_type = Option<String>)]
     pub storage_name: Option<SnapshotName>,

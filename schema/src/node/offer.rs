@@ -17,7 +17,7 @@ pub struct NodeOffer {
     pub directories: BTreeSet<Name>,
     /// Why its containers cannot write to volumes, as a predicate. `None`: they can.
     pub lacks_idmap: Option<String>,
-    /// The network at its uplink. Nodes before version 0.1.7 do not report it.
+    /// The network at its uplink.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub lan: Lan,
     /// Why it cannot create tunnels, as a predicate.

@@ -54,7 +54,7 @@ pub(super) async fn add_edits(
     let Some(old) = secret.and_then(|it| it.before.as_ref()?.as_str()) else { return };
     let json = serde_json::to_vec(values).unwrap_or_default();
     let call = ApiCall::post(&["secrets", old, "diff"]).bytes("application/octet-stream", json);
-    // Older nodes lack this route, and a token for single grains may not use it.
+    // A token for single grains may not use this route.
     let edits: Vec<FieldChange> = ctx.client.send_for_json(&call).await.unwrap_or_default();
     let mounts =
         app.services.values().flat_map(|it| &it.mounts).filter(|it| it.kind == MountKind::Folder);

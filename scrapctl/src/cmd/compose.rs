@@ -10,7 +10,6 @@ use scrap_schema::id::Name;
 use scrap_schema::manifest::Manifest;
 use scrap_schema::problem::{Code, Exit, FieldError};
 use scrap_schema::spec::app::App;
-use scrap_schema::version::DaemonVersion;
 use serde::Serialize;
 use serde_json::json;
 
@@ -264,10 +263,6 @@ pub(super) async fn merge(
     present: Option<&Manifest>,
     mode: MergeMode,
 ) -> Result<Merged> {
-    if app::has_older_nodes(ctx, DaemonVersion::V0_1_7).await? {
-        project.for_older_nodes();
-        project.without_copies("upgrade all nodes to version 0.1.7");
-    }
     if !project.missing.is_empty() {
         return Err(refusal(project.missing.clone()));
     }

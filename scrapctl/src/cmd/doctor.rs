@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use scrap_schema::api::CheckResult::{Failed, Note, Warning};
 use scrap_schema::api::{CheckView, NodeChecks, NodeView};
-use scrap_schema::problem::{Code, Exit};
+use scrap_schema::problem::Exit;
 use serde_json::{Map, Value, json};
 
 use super::{Ctx, exit_status, files, show};
@@ -61,10 +61,6 @@ async fn check(ctx: &Ctx, view: &NodeView) -> Result<NodeFindings> {
             (Some(kernel), checks)
         }
         Err(failure) if failure.exit() == Exit::Denied.code() => return Err(failure),
-        Err(failure) if failure.has_code(Code::NotFound) => {
-            let message = "it was not checked: its version, or that of the node that was asked, has no checks";
-            (None, vec![Warning.check("daemon", message, "upgrade it: docs/upgrade.md")])
-        }
         Err(CommandFailure::Problem { problem, .. }) => {
             (None, vec![Failed.check("daemon", problem.detail, ON_THE_NODE)])
         }

@@ -3,12 +3,11 @@
 //! **Invariant:** a run keeps no state on its machine, so any other machine can continue after it was killed.
 
 use scrap_schema::api::{ApiInfo, ClusterView, GitReport};
-use scrap_schema::version::DaemonVersion;
 
-use super::{Ctx, app, exit_status};
+use super::{Ctx, exit_status};
 use crate::cli::FollowArgs;
 use crate::client::call::ApiCall;
-use crate::failure::{CommandFailure, Result};
+use crate::failure::Result;
 use crate::render::text::clean;
 
 mod checkout;
@@ -28,13 +27,6 @@ pub(super) async fn follow(ctx: &Ctx, args: &FollowArgs) -> Result<()> {
     if ctx.settings.pass.is_none() && cluster.leader != Some(node.node) {
         note_if_verbose("this node is not the leader, so it fetches nothing");
         return Ok(());
-    }
-    if app::has_older_nodes(ctx, DaemonVersion::V0_1_7).await? {
-        let message = "cannot follow a branch: a node is older than version 0.1.7";
-        return Err(CommandFailure::local_with_hint(
-            message,
-            "upgrade the nodes that `scrapctl cluster` names",
-        ));
     }
     let mut report: GitReport = ctx.client.get(ROUTE).await?;
     let options = commit::hash(&(&args.file, args.prune));

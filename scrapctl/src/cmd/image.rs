@@ -194,7 +194,6 @@ pub(super) async fn pull(
     };
     let again = || Some("repeat the command: complete layers are kept".to_owned());
     let secret = app.pull_secret.clone();
-    // A node of version 0.1.6 rejects this field, instead of sending the login to each registry.
     let has_several_registries = secret.is_some() && app.registries().len() > 1;
     let body = PullBody { image: image.clone(), architectures, secret, has_several_registries };
     let mut response = ctx.client.open(&ApiCall::post(&["images", "pull"]).json(&body)).await?;

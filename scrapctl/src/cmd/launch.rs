@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use scrap_compose::grain::{ingress, secret_name};
-use scrap_compose::{FIXED_SIZES_HINT, fixed_sizes, fixed_sizes_note};
 use scrap_schema::api::{GrainView, OperationView};
 use scrap_schema::id::Name;
 use scrap_schema::kind::Noun;
@@ -12,9 +11,8 @@ use scrap_schema::manifest::API_VERSION;
 use scrap_schema::spec::app::{
     App, MountKind, PrivateValues, PublishedPort, Service, ServiceMount, escape,
 };
-use scrap_schema::spec::{Amounts, Ingress, Protocol, Resources, Template, VolumeMount};
+use scrap_schema::spec::{Ingress, Protocol, Resources, Template, VolumeMount};
 use scrap_schema::unit::{Bytes, MilliCpu};
-use scrap_schema::version::DaemonVersion;
 use serde_json::{Value, json};
 
 use super::names::POLICY;
@@ -189,7 +187,10 @@ async fn image_manifest(
     }
     app.services.insert(name.to_string(), service);
     args.template = Template::Oci;
-    choose_sizes(ctx, &app, &mut args).await?;
+    // The default is `auto`, which is zero.
+    args.cpu.get_or_insert(MilliCpu(0));
+    args.memory.get_or_insert(Bytes(0));
+    args.disk.get_or_insert(Bytes(0));
     let mut document = launch_manifest(name, args);
     if let Some(Value::Object(spec)) = document.get_mut("spec") {
         rules.extend(spec.get("ingress").and_then(Value::as_array).cloned().unwrap_or_default());
@@ -199,22 +200,6 @@ async fn image_manifest(
     app::pin_images(ctx, &mut manifest, true).await?;
     app::store_secret(ctx, &manifest, &values).await?;
     Ok(json!(manifest))
-}
-
-/// Sets the sizes of an application that the options lack: to `auto`, which is zero, if all nodes support this.
-async fn choose_sizes(ctx: &Ctx, app: &App, args: &mut LaunchArgs) -> Result<()> {
-    let lacks_size = args.cpu.is_none() || args.memory.is_none() || args.disk.is_none();
-    let is_fixed = lacks_size && app::has_older_nodes(ctx, DaemonVersion::V0_1_7).await?;
-    let default = if is_fixed { fixed_sizes(app) } else { Amounts::default() };
-    let sizes = Amounts {
-        cpu: *args.cpu.get_or_insert(default.cpu),
-        memory: *args.memory.get_or_insert(default.memory),
-        disk: *args.disk.get_or_insert(default.disk),
-    };
-    if is_fixed {
-        ctx.print.note(&format!("note: {}\n  hint: {FIXED_SIZES_HINT}", fixed_sizes_note(sizes)));
-    }
-    Ok(())
 }
 
 /// Prints a note if limits of a new program do not apply: on its node, or because one of them is a default value.

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use scrap_schema::api::{
-    ApiInfo, GrainState, GrainView, HEADER_EPOCH, HEADER_MISSING, ServiceFilter,
-};
+use scrap_schema::api::{ApiInfo, GrainState, GrainView, HEADER_EPOCH, HEADER_MISSING};
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 
@@ -28,13 +26,11 @@ struct LogPart {
     after: Option<u64>,
     follow: bool,
     timestamps: bool,
-    /// Whether the node selects the lines of the service, so that `tail` counts only these.
-    node_filters: bool,
 }
 
 /// How a stream has ended.
 struct StreamEnd {
-    /// The epoch in which the grain ran when the stream began. Nodes of the first release do not state it.
+    /// The epoch in which the grain ran when the stream began.
     epoch: Option<u64>,
     /// Why the connection broke before the stream ended.
     broken: Option<String>,
@@ -52,27 +48,9 @@ pub(crate) async fn grain(ctx: &Ctx, args: &LogsArgs) -> Result<()> {
         after: None,
         follow: args.follow,
         timestamps: args.timestamps || is_terminal && !args.no_timestamps,
-        node_filters: args.service.is_some(),
     };
     loop {
-        let end = match print_part(ctx, name, part, args.service.as_deref()).await {
-            Ok(end) => end,
-            // A node of version 0.1.6 returns the lines of all services.
-            Err(failure) if failure.has_code(Code::UnknownField) && part.node_filters => {
-                part.node_filters = false;
-                continue;
-            }
-            // A node of the first release supports neither times nor epochs.
-            Err(failure)
-                if failure.has_code(Code::UnknownField)
-                    && (part.after.is_some() || part.timestamps && !args.timestamps) =>
-            {
-                part.tail = part.after.map_or(part.tail, |_| Some(0));
-                (part.after, part.timestamps) = (None, args.timestamps);
-                continue;
-            }
-            Err(failure) => return Err(failure),
-        };
+        let end = print_part(ctx, name, part, args.service.as_deref()).await?;
         if !args.follow {
             return require_complete(end.and_then(|end| end.broken));
         }
@@ -119,7 +97,7 @@ async fn print_part(
     let mut call = ApiCall::get(&["grains", name.as_str(), "logs"])
         .header("accept", "text/plain")
         .query_if("tail", part.tail)
-        .query_if("service", service.filter(|_| part.node_filters))
+        .query_if("service", service)
         .query_if("after", part.after);
     if part.follow {
         call = call.query("follow", true).with_total_limit(RETRY_FOR);
@@ -141,8 +119,7 @@ async fn print_part(
     // People read local times, programs get those of the API.
     let is_local = part.timestamps && ctx.settings.environment.stdout_tty;
     let times = is_local.then(|| LogTimes::new(ctx.clock()));
-    let filter = service.map(|name| ServiceFilter::new(name, part.timestamps));
-    Ok(Some(StreamEnd { epoch, broken: copy(ctx, response, times, filter).await? }))
+    Ok(Some(StreamEnd { epoch, broken: copy(ctx, response, times).await? }))
 }
 
 /// Prints the log of the daemon on a node.
@@ -157,7 +134,7 @@ pub(crate) async fn node(ctx: &Ctx, args: &NodeLogsArgs) -> Result<()> {
     let opened = ctx.client.open(&call.flag("follow", args.follow)).await;
     let response = ctx.with_name_hint(opened, &[(NODE, &name)]).await?;
     let times = ctx.settings.environment.stdout_tty.then(|| LogTimes::new(ctx.clock()));
-    require_complete(copy(ctx, response, times, None).await?)
+    require_complete(copy(ctx, response, times).await?)
 }
 
 /// Fails if the connection has broken for this reason.
@@ -184,17 +161,13 @@ async fn copy(
     ctx: &Ctx,
     mut response: reqwest::Response,
     mut times: Option<LogTimes>,
-    mut filter: Option<ServiceFilter>,
 ) -> Result<Option<String>> {
     loop {
         match response.chunk().await {
-            Ok(Some(bytes)) => {
-                let bytes = filter.as_mut().map_or_else(|| bytes.to_vec(), |it| it.select(&bytes));
-                match &mut times {
-                    Some(times) => ctx.print.out_bytes(&times.convert(&bytes))?,
-                    None => ctx.print.out_bytes(&bytes)?,
-                }
-            }
+            Ok(Some(bytes)) => match &mut times {
+                Some(times) => ctx.print.out_bytes(&times.convert(&bytes))?,
+                None => ctx.print.out_bytes(&bytes)?,
+            },
             Ok(None) => return Ok(None),
             Err(error) => return Ok(Some(crate::client::retry::describe(&error))),
         }

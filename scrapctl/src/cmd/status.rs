@@ -32,7 +32,7 @@ pub(super) fn print_cluster(ctx: &Ctx, view: &ClusterView) -> Result<()> {
 /// Shows the voters, the effect of one more failure, and the versions of the nodes.
 pub(crate) async fn quorum(ctx: &Ctx) -> Result<()> {
     let mut view: QuorumView = ctx.read(ApiCall::get(&["cluster", "quorum"])).await?;
-    upgrade::add_versions(ctx, &mut view).await;
+    upgrade::add_missing_upgrades(&mut view);
     show::one(
         ctx,
         &view,

@@ -19,9 +19,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 pub(crate) async fn all(ctx: &Ctx, adjust: impl Fn(ApiCall) -> ApiCall) -> Result<Vec<GrainView>> {
     let list = |plural| adjust(ApiCall::get(&[plural]).query("trashed", true));
     let mut removed: Vec<GrainView> = ctx.client.send_for_json(&list("grains")).await?;
-    // Nodes of earlier versions have no volumes.
-    let volumes: Vec<VolumeView> =
-        ctx.client.send_for_json(&list("volumes")).await.unwrap_or_default();
+    let volumes: Vec<VolumeView> = ctx.client.send_for_json(&list("volumes")).await?;
     removed.extend(volumes.into_iter().map(GrainView::from));
     Ok(removed)
 }

@@ -10,7 +10,6 @@ use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
 use scrap_schema::access::Role;
 use scrap_schema::api::{LinkBody, LinkView, NodeView, SessionView};
-use scrap_schema::problem::Code;
 use tokio::net::TcpListener;
 
 use self::gateway::Gateway;
@@ -78,20 +77,14 @@ async fn serve(ctx: &Ctx, args: UiArgs) -> Result<()> {
     }
 }
 
-/// Reports a wrong token or an old node here, not in the browser.
+/// Reports a wrong token here, not in the browser.
 async fn check_access(ctx: &Ctx) -> Result<()> {
-    match ctx.client.get(&["session"]).await {
-        Ok(SessionView { user: Some(_), .. }) => Ok(()),
+    let session: SessionView = ctx.client.get(&["session"]).await?;
+    if session.user.is_none() {
         // The error of this request contains the reason.
-        Ok(_) => ctx.client.send(&ApiCall::get(&[])).await.map(drop),
-        Err(CommandFailure::Problem { problem, server, .. }) if problem.code == Code::NotFound => {
-            Err(CommandFailure::Local {
-                message: format!("the version of scrapd at {server} has no dashboard"),
-                hint: Some("upgrade the nodes, or name an upgraded one with --server".to_owned()),
-            })
-        }
-        Err(failure) => Err(failure),
+        ctx.client.send(&ApiCall::get(&[])).await?;
     }
+    Ok(())
 }
 
 /// Keeps the addresses of the nodes up to date, so that any of them can take over. Never returns.

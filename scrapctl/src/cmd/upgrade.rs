@@ -12,21 +12,13 @@ use crate::failure::CommandFailure;
 
 /// Time limit for the request for the versions.
 const LIMIT: Duration = Duration::from_secs(5);
-/// How each version describes an endpoint that it does not have.
-const NO_ENDPOINT: [&str; 2] = ["there is nothing at `/v1/", "the API has no endpoint `/v1/"];
-/// How all versions describe a key of a manifest that they do not know.
+/// How a node describes an endpoint that it does not have.
+const NO_ENDPOINT: &str = "the API has no endpoint `/v1/";
+/// How a node describes a key of a manifest that it does not support.
 const NO_KEY: &str = "there is no key `";
 
-/// Completes the answer of an older node. It knows no functions of later versions, and version 0.1.0 does not return
-/// the versions of the nodes.
-pub(super) async fn add_versions(ctx: &Ctx, view: &mut QuorumView) {
-    if view.members.iter().any(|member| member.version.is_none()) {
-        let versions = versions(ctx).await;
-        for member in &mut view.members {
-            let found = versions.iter().find(|(name, _)| *name == member.name);
-            member.version = found.map(|(_, version)| version.clone());
-        }
-    }
+/// Completes the response of an older node, which lists no functions of later versions.
+pub(super) fn add_missing_upgrades(view: &mut QuorumView) {
     let versions =
         view.members.iter().filter_map(|it| Some((it.name.clone(), it.version.clone()?)));
     let mut unknown = missing_upgrades(versions.collect());
@@ -60,8 +52,7 @@ fn is_unsupported(problem: &Problem) -> bool {
     let is_unknown_key = problem.errors.iter().any(|error| error.detail.starts_with(NO_KEY));
     matches!(problem.code, Code::MethodNotAllowed | Code::UnknownField)
         || problem.code == Code::BadManifest && is_unknown_key
-        || problem.code == Code::NotFound
-            && NO_ENDPOINT.iter().any(|text| problem.detail.starts_with(text))
+        || problem.code == Code::NotFound && problem.detail.starts_with(NO_ENDPOINT)
 }
 
 /// Returns the name and the version of each node. Empty if no node answers.

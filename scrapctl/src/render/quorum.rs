@@ -62,8 +62,7 @@ fn add_functions(text: &mut String, upgrade: &UpgradeView) {
     }
 }
 
-/// Returns a line such as `ada  online  voter, data  0.1.1  if lost: the quorum is kept`. Without a version from the
-/// server, it has no such column.
+/// Returns a line such as `ada  online  voter, data  0.1.8  if lost: the quorum is kept`.
 fn line(member: &MemberView, is_current: bool, theme: Theme) -> String {
     // Without a leader, the last known state may be wrong.
     let (word, tone) = if is_current { state(member.state) } else { ("unknown", Tone::Dim) };

@@ -73,7 +73,7 @@ fn refused_secret_without_a_value_names_the_ways_to_pass_one() {
 fn unsupported_function_names_nodes_to_upgrade() {
     let old = FakeNode::start(|seen, _| match seen.line.as_str() {
         "POST /v1/grains/web/rename" => {
-            problem(Code::NotFound, 404, "there is nothing at `/v1/grains/web/rename`")
+            problem(Code::NotFound, 404, "the API has no endpoint `/v1/grains/web/rename`")
         }
         "GET /v1/nodes?stale=true" => {
             let mut new = node("ben");

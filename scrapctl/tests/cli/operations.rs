@@ -272,6 +272,7 @@ fn launch_names_the_removed_data_of_a_grain_with_the_same_name() {
             removed[2].metadata.id = Some("older".to_owned());
             ok(&removed)
         }
+        "GET /v1/volumes?trashed=true" => crate::empty_list(),
         _ => ok(&ended(OperationState::Succeeded)),
     });
     let ran = run(&[&node.address], &["launch", "process", "web", "--", "serve"]);
@@ -361,6 +362,7 @@ fn full_trash(many: usize) -> FakeNode {
         match seen.line.as_str() {
             "GET /v1/grains/web" => problem(Code::NotFound, 404, "there is no grain `web`"),
             "GET /v1/grains?trashed=true" => ok(&vec![web; many]),
+            "GET /v1/volumes?trashed=true" => crate::empty_list(),
             line if line.starts_with("GET /v1/grains/") => ok(&web),
             _ => Reaction::With(204, Vec::new(), String::new()),
         }

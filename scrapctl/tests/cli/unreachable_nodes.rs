@@ -242,6 +242,7 @@ fn names_that_do_not_exist_get_the_nearest_one() {
         "error: there is no grain `mail-alcie`\n  hint: did you mean grain `mail-alice`?\n"
     );
     let trashed = FakeNode::start(|seen, _| match seen.line.as_str() {
+        line if line.starts_with("GET /v1/volumes?") => empty_list(),
         line if line.contains("trashed=true") => ok(&vec![crate::values::grain("web")]),
         "GET /v1/grains?stale=true" => empty_list(),
         _ => problem(Code::NotFound, 404, "there is no grain `web`"),

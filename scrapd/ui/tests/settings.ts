@@ -177,10 +177,10 @@ scenario('node_is_checked_only_on_request', async () => {
   assert.deepEqual(titles.map((it) => it.split(':')[0]), ['failed', 'warning', 'note', 'Passed']);
   await checkAccessibility();
 
-  // An older node answers as this one does for an unknown path.
+  // An error replaces the results.
   await page.route(`**${path}`, (route) => route.continue({ url: `${route.request().url()}-unknown` }));
   await click('Run checks');
-  await see('has no checks', card('Checks'));
+  await see('has no endpoint', card('Checks'));
   assert.equal(await card('Checks').locator('li').count(), 0);
   await page.unrouteAll();
 }, /status of 404 .*\/checks/);

@@ -28,15 +28,14 @@ def connect(scrapctl: Scrapctl, **variables: str) -> Any:  # noqa: ANN401
 
 
 def test_command_reaches_the_shell_of_the_grain_unchanged(
-    scrapctl: Callable[[str], Scrapctl], monkeypatch: pytest.MonkeyPatch
+    scrapctl: Callable[[str], Scrapctl],
 ) -> None:
-    """Quotes are not lost, stdin is passed on, and HOME is set."""
-    monkeypatch.delenv("HOME")
+    """Quotes are not lost, and stdin is passed on."""
     fake = scrapctl(EXEC)
-    command = """/bin/sh -c 'cat; echo "a  b" "${HOME:-none}" >&2; exit 3'"""
+    command = """/bin/sh -c 'cat; echo "a  b" >&2; exit 3'"""
     status, output, errors = connect(fake).exec_command(command, in_data=b"\0input")
     assert (status, output) == (3, b"\0input")
-    assert errors.startswith(b"a  b /")
+    assert errors.startswith(b"a  b\n")
     assert " exec --no-tty --wait 300s web -- " in fake.calls()[-1]
 
 

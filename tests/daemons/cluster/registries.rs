@@ -142,7 +142,7 @@ async fn login_without_a_host_goes_only_to_the_one_registry_of_an_application() 
     assert!(!pulls(&cluster, own, true).await?);
     assert!(pulls(&cluster, own, false).await?);
     assert_eq!(successes(&check_updates(&cluster, "single", &all[..1]).await?), [true]);
-    // The request of an earlier client, or of an application whose image has moved.
+    // The request of an application whose image has moved.
     assert!(!pulls(&cluster, other, false).await?);
     assert!(pulls(&cluster, own, false).await?);
     let mixed = check_updates(&cluster, "mixed", &all).await?;

@@ -4,8 +4,6 @@ use scrap_compose::Project;
 use scrap_schema::manifest::{Manifest, ManifestForm, ManifestKind, parse};
 use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::app::Version;
-use scrap_schema::spec::needs::Needs as _;
-use scrap_schema::version::DaemonVersion;
 use serde_json::{Value, json};
 
 use crate::{accepted, run, text, with};
@@ -106,18 +104,6 @@ fn fixed_limit_below_that_of_a_service_has_a_notice() {
         apply(&mut project, None);
         assert_eq!(text(&project.notices), "", "{keys}");
     }
-}
-
-#[test]
-fn new_application_gets_fixed_sizes_beside_older_nodes() {
-    let mut project = project("mem_limit: 1g\n|  b: {image: x}\nx-scrap: {resources: {cpu: 2}}");
-    project.for_older_nodes();
-    let manifest = apply(&mut project, None);
-    assert_eq!(spec(&manifest).needs().unwrap().since(), DaemonVersion::V0_1_6);
-    let found = text(&project.notices);
-    assert!(found.contains("2 cores, 1536MiB of memory and 20GiB of disk"), "{found}");
-    assert_eq!(apply(&mut project, Some(&manifest)), manifest);
-    assert_eq!(text(&project.notices), "");
 }
 
 #[test]

@@ -7,11 +7,8 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use scrap_compose::{Entry, Files, Project, Remark, is_compose, translate};
-use scrap_schema::feature::Feature;
 use scrap_schema::spec::app::App;
-use scrap_schema::spec::needs::Needs as _;
 use scrap_schema::strict::Validate;
-use scrap_schema::version::DaemonVersion;
 use serde_json::{Value, json};
 
 mod cases;
@@ -186,17 +183,6 @@ fn edit_changes_the_manifest_only_for_a_folder_that_no_service_writes_to() {
 }
 
 #[test]
-fn project_for_older_nodes_needs_no_newer_feature() {
-    let keys = "networks: [n]\ntmpfs: /tmp\ndevices: [/dev/fuse]\nvolumes: [v:/v]\nhealthcheck: {start_interval: 1s}\n\
-        |  b: {image: x}\nnetworks: {n: {internal: true}}\nvolumes: {v: {name: w}}";
-    let mut project = accepted(run(with(keys), &[]));
-    assert_eq!(project.app.needs().map(Feature::since), Some(DaemonVersion::V0_1_7));
-    project.for_older_nodes();
-    assert_eq!(project.app.needs(), Some(Feature::Apps));
-    assert!(text(&project.notices).contains("share one network"));
-}
-
-#[test]
 fn ports_on_one_address_are_local() {
     let default = "\n|networks: {default: {driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}}}";
     for (ports, rest, expected) in [
@@ -337,12 +323,12 @@ fn large_folder_is_not_copied_after_its_first_use() {
 }
 
 #[test]
-fn large_read_only_folder_keeps_its_place_beside_older_nodes() {
+fn large_read_only_folder_keeps_its_place_if_the_client_cannot_copy() {
     let compose = with("volumes: ['./d:/d:ro']");
     let present = accepted(run(&compose, &[])).app;
     let mut project = accepted(replace(Some(&present), &compose, &[("d/f", &"x".repeat(70_000))]));
     assert_ne!(project.app, present);
-    project.without_copies("upgrade");
+    project.without_copies("");
     assert!(text(&project.notices).contains("edits of `d` are not copied"));
     assert_eq!((project.missing.len(), project.app), (0, present));
 }

@@ -13,9 +13,8 @@ use crate::render::text::clean;
 /// Stores the files of a project that was applied. The application runs without them, so a failure is only a note.
 pub(crate) async fn store(ctx: &Ctx, project: &Project) {
     let call = ApiCall::put(&["grains", project.name.as_str(), "source"]).json(&project.source);
-    // Older nodes lack this route, and a token for single grains may not use it.
+    // A token for single grains may not use this route.
     if let Err(failure) = ctx.client.send(&call).await
-        && !failure.has_code(Code::NotFound)
         && !failure.has_code(Code::Forbidden)
     {
         // After a timeout, the cluster may have stored them.

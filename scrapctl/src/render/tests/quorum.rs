@@ -136,7 +136,7 @@ fn quorum_report_shows_different_versions() {
         MemberView { version, ..member(name, raft, kept) }
     };
     let members =
-        vec![of("ada", "leader", "0.1.1"), of("bob", "voter", "0.1.0"), of("cy", "voter", "0.1.0")];
+        vec![of("ada", "leader", "0.1.8"), of("bob", "voter", "0.1.7"), of("cy", "voter", "0.1.7")];
     let versions = members.iter().filter_map(|it| Some((it.name.clone(), it.version.clone()?)));
     let upgrades = missing_upgrades(versions.collect());
     let view = QuorumView { upgrades, ..view((3, 3), "one more voter may fail", members) };
@@ -144,65 +144,11 @@ fn quorum_report_shows_different_versions() {
         home   3 of 3 voters   2 needed   leader ada
           one more voter may fail
 
-        ada        online    leader, data     0.1.1    if lost: the quorum is kept
-        bob        online    voter, data      0.1.0    if lost: the quorum is kept
-        cy         online    voter, data      0.1.0    if lost: the quorum is kept
+        ada        online    leader, data     0.1.8    if lost: the quorum is kept
+        bob        online    voter, data      0.1.7    if lost: the quorum is kept
+        cy         online    voter, data      0.1.7    if lost: the quorum is kept
 
-          these functions wait for the upgrade of bob, cy to scrapd 0.1.1:
-            new names for grains and nodes
-            maintenance of grains
-            a second network
-            more than 65,536 user ids
-            health checks with `listen`, `service` or `restart`
-            new limits without a restart
-            deleting single snapshots
-            extended attributes and pipes in copies without ZFS
-            push, pull, forward, snapshots, files and node logs, if one of these nodes has to handle them
-
-          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.2:
-            `node power`
-            `stop.order`
-            `node wake` without `--mac`
-
-          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.3:
-            backups
-
-          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.6:
-            `restic.region`, `sftp://` and the output of `ssh-keyscan` in targets
-            kept backups, `timeZone`, `appendOnly` and `readOnly`
-            verification of targets, `target init` and `scrapd recover --from`
-            `streams` of nodes
-            applications from OCI images and compose files
-            `replicate.mode: sync`
-            downtime budgets and the records of outages
-            the kinds of objects that were added after 0.1.5
-            notifications
-            host names and the proxy
-            `keepMac` and `discovery`
-            volumes
-            devices
-
-          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.7:
-            the warning about a backup target on a node's own disk
-            separate networks, devices and secrets for the services of an application
-            `start_interval`, `tty`, `stdin_open`, options of `tmpfs` and `name` of volumes in compose files
-            `import`, `export`, `compose run`, `files rm`, large bound directories and the conversion of PostgreSQL
-            `cluster follow`
-            `stop` and `start` of single services
-            `auto` for the CPU, the memory and the disk of applications
-            `cluster timing`
-            the end of a `node confirm-off` at a restart of the only voter
-            `replicate.mode: sync` for volumes
-            backups of a grain and its volumes from one moment
-            copies and backups of the children of an adopted dataset
-            `protected` and `password` of targets, and the test of append-only servers
-            `pool` of volumes
-            tunnels, a name for the dashboard, and placement by the subnets of nodes
-            `severity` and `grains` of notifiers
-            passkeys, and the names and the last use of devices
-            editing compose projects in the dashboard
-
-          these functions wait for the upgrade of ada, bob, cy to scrapd 0.1.8:
+          these functions wait for the upgrade of bob, cy to scrapd 0.1.8:
             `umask` and `enable_ipv6` in compose files
             backups of grains whose policy names no target, and `optIn` of targets
             restores that keep removed ports, secrets and volumes removed

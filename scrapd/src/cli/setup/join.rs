@@ -129,19 +129,11 @@ pub async fn read_invitation(
     limit: Duration,
 ) -> anyhow::Result<InvitationView> {
     let request = |client: &Client, url: &str| client.get(format!("{url}/v1/invitation"));
-    let rejected = |server: &str, problem: &Problem| match problem.code {
-        // An older version has no such endpoint, and does not reveal that to an invited machine.
-        Code::NotFound | Code::Forbidden => refusal(
-            format!("the cluster at {server} is too old to provide the settings of a new node"),
-            format!(
-                "upgrade its nodes, or write `{}` yourself: `man scrapd.toml`",
-                crate::config::DEFAULT_PATH
-            ),
-        ),
-        _ => refusal(
+    let rejected = |server: &str, problem: &Problem| {
+        refusal(
             format!("the cluster at {server} rejected the invitation: {}", problem.detail),
             "create a new one with `scrapctl node add NAME` on a node of the cluster",
-        ),
+        )
     };
     ask_cluster(invitation, limit, request, rejected).await
 }

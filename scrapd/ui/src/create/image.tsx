@@ -13,14 +13,11 @@ import { Sentence } from '../parts/text';
 import { linesIn, option, pairsIn, scrapctl } from '../text/command';
 import { HostFields, hostOf } from './host';
 import { LaunchDialog } from './launch';
-import { CONTAINER_RESOURCES, launchOptions, manifestWith, SettingsFields, useNetwork, useSettings } from './settings';
+import { launchOptions, manifestWith, SettingsFields, useNetwork, useSettings } from './settings';
 
 const PORT = '[0-9]{1,5}(:[0-9]{1,5})?(/(tcp|udp))?';
 /** The type of the API has only the number 0 for an automatic CPU, but requests can have the word. */
 const AUTO = { cpu: 'auto' as unknown as number, memory: 'auto', disk: 'auto' };
-const FIXED = { ...CONTAINER_RESOURCES, disk: '20GiB' };
-const FIXED_NOTE =
-  'a node is older than version 0.1.7, so the default limits are 1 core, 512MiB of memory and 20GiB of disk';
 const NO_RUNTIME = 'no node can run images. Set `runtime = "lxc"` under `[host]` on a Linux node, and install crun.';
 
 function portOf(text: string): Schemas['PublishedPort'] {
@@ -44,7 +41,7 @@ async function completed(manifest: GrainManifest, variables: Labels, report: Rep
   return { ...manifest, spec: { ...manifest.spec, app } };
 }
 
-function Form({ hasOlderNodes }: { hasOlderNodes: boolean }) {
+function Form() {
   const settings = useSettings();
   const [image, portText, volumeText] = [useSignal(''), useSignal(''), useSignal('')];
   const network = useNetwork(settings);
@@ -64,7 +61,7 @@ function Form({ hasOlderNodes }: { hasOlderNodes: boolean }) {
       app: { services: { [name]: service } },
       network: network ? { name: network } : undefined,
       ingress: network ? [...ports.map(({ port, protocol }) => ({ port, protocol })), ...host.rules] : undefined,
-      resources: hasOlderNodes ? FIXED : AUTO,
+      resources: AUTO,
     });
     const options = [
       option('--network', network), published.map((it) => ['--publish', it]), volumes.map((it) => ['--volume', it]),
@@ -72,7 +69,6 @@ function Form({ hasOlderNodes }: { hasOlderNodes: boolean }) {
     ];
     const command = scrapctl('launch', '--image', image.value.trim(), name, launchOptions(settings), options);
     const notes = network ? [] : ['the cluster has no network, so only `scrapctl forward` reaches the application'];
-    if (hasOlderNodes) notes.push(FIXED_NOTE);
     openDialog(
       <LaunchDialog {...{ manifest, command, notes }} prepare={(report) => completed(manifest, variables, report)} />,
     );
@@ -92,7 +88,7 @@ function Form({ hasOlderNodes }: { hasOlderNodes: boolean }) {
             help="One path in each line, besides those of the image" />
         </div>
         {network && <HostFields settings={settings} ports={tcpPorts} />}
-        <SettingsFields settings={settings} isContainer isAuto={!hasOlderNodes} />
+        <SettingsFields settings={settings} isContainer isAuto />
       </div>
       <footer><button class="btn main">Review…</button></footer>
     </form>
@@ -103,7 +99,7 @@ export function ImageForm() {
   return (
     <Loaded from={useResource(nodes)}>
       {(all) => (architecturesOf(all).length > 0
-        ? <Form hasOlderNodes={all.some((it) => /^0\.1\.[0-6]\b/.test(it.status.facts.version))} />
+        ? <Form />
         : <p class="card empty"><Sentence text={NO_RUNTIME} /></p>)}
     </Loaded>
   );

@@ -1,7 +1,7 @@
 // The checks that a node makes of its machine. They start programs there, so only the button requests them.
 import { useState } from 'preact/hooks';
 import { Hint } from '../actions/hint';
-import { body, named, problemOf, type ShownProblem, slowApi } from '../api/client';
+import { body, named, problemOf, slowApi } from '../api/client';
 import type { Schemas } from '../api/types';
 import type { Reading } from '../live/resource';
 import { Card, Check } from '../parts/layout';
@@ -12,13 +12,6 @@ import { dayAndClock } from '../text/format';
 const ANSWER_LIMIT_MS = 75_000;
 /** The results that are findings, the most severe first. */
 const FINDINGS = [['failed', 'bad'], ['warning', 'warn'], ['note', 'dim']] as const;
-
-function explain(error: unknown): ShownProblem {
-  const problem = problemOf(error);
-  if (!problem.detail.startsWith('the API has no endpoint')) return problem;
-  const detail = 'the version of this node, or of the node that serves this page, has no checks';
-  return { ...problem, detail, hint: 'upgrade it: docs/upgrade.md' };
-}
 
 function Results({ checks }: { checks: Schemas['CheckView'][] }) {
   const passed = checks.filter((it) => it.result === 'ok').map((it) => it.topic);
@@ -40,7 +33,7 @@ export function ChecksCard({ name }: { name: string }) {
   const run = () => {
     setState({ isBusy: true });
     body(slowApi.GET('/v1/nodes/{name}/checks', { ...named(name), signal: AbortSignal.timeout(ANSWER_LIMIT_MS) }))
-      .then((data) => setState({ data }), (error: unknown) => setState({ problem: explain(error) }));
+      .then((data) => setState({ data }), (error: unknown) => setState({ problem: problemOf(error) }));
   };
   // The button stays enabled without a leader and for an offline node, which may still answer.
   const button = <button type="button" class="btn small" disabled={isBusy} onClick={run}>Run checks</button>;

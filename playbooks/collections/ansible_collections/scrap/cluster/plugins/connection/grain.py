@@ -82,8 +82,8 @@ display = Display()
 #: Exit status of `scrapctl exec` if it failed itself. Programs can return it, too, but not with such a message.
 FAILED = 125
 FAILURE = b"error: "
-#: Runs a command in the grain. Nodes before version 0.1.6 start programs without HOME, which Ansible needs.
-SHELL = '[ "$HOME" ] || eval "export HOME=~$(id -un)"; eval "$1"'
+#: Runs a command in the grain.
+SHELL = 'eval "$1"'
 #: Block size of copies.
 BLOCK = "bs=65536"
 #: Lets a short command finish while the grain stops.

@@ -84,7 +84,6 @@ def changing_data(module: AnsibleModule) -> list[dict[str, Any]]:
     grains = [it for it in ask(module, "ls") if it["status"]["state"] == "running"]
     mounts = [mount for it in grains for mount in it["spec"].get("volumes", [])]
     names = {it["name"] for it in mounts if "name" in it and not it.get("readOnly")}
-    # During an upgrade, scrapctl or the leader can have a version without volumes.
     volumes = ask(module, "volume", "ls") if names else []
     return grains + [it for it in volumes if it["metadata"]["name"] in names]
 
