@@ -44,7 +44,7 @@ mod until_interrupted;
 #[path = "values/mod.rs"]
 mod values;
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -116,19 +116,6 @@ fn open_terminal() -> (OwnedFd, OwnedFd) {
     let path = ptsname(&user, Vec::<u8>::new()).unwrap();
     let program = rustix::fs::open(path, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap();
     (user, program)
-}
-
-/// Runs a command whose stderr is a terminal. Returns its exit status and what the terminal shows.
-fn run_with_screen(home: &Path, servers: &[&str], args: &[&str]) -> (Option<i32>, String) {
-    let (screen, terminal) = open_terminal();
-    let mut command = command(home, servers, args);
-    let status = command.stderr(Stdio::from(terminal)).status().unwrap();
-    // This closes the side of the program, so that reading ends.
-    drop(command);
-    let (mut screen, mut shown) = (std::fs::File::from(screen), Vec::new());
-    // On Linux, the end of a terminal is an error.
-    drop(screen.read_to_end(&mut shown));
-    (status.code(), String::from_utf8_lossy(&shown).replace("\r\n", "\n"))
 }
 
 /// Runs a command whose stdin is a terminal on which the user types a line.

@@ -396,7 +396,7 @@ pub(crate) struct RestoreArgs {
     /// Name, id or time of the snapshot; `snapshots` lists them
     #[arg(add = ArgValueCandidates::new(complete::snapshots))]
     pub(crate) snapshot: String,
-    /// Do not ask for confirmation; without a terminal, `restore` never asks
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
     /// Only show what would happen

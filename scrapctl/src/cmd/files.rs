@@ -156,8 +156,7 @@ pub(super) async fn save_download(
         (false, false) => copy_to_file(download, &target, mode).await?,
         (false, true) => unpack(ctx, download, &target, is_folder, Destination::Client).await?,
     }
-    // In the first release, `pull` printed nothing. Regular jobs can treat any output as an error.
-    if !is_stdout && ctx.settings.environment.stderr_tty {
+    if !is_stdout {
         let (path, target) = (clean(path), clean(&target.display().to_string()));
         let replaced = if exists { " and has replaced the file that was there" } else { "" };
         ctx.print.note(&format!("{grain}:{path} is copied to {target}{replaced}"));

@@ -35,8 +35,7 @@ pub(crate) async fn snapshot(ctx: &Ctx, args: SnapshotArgs) -> Result<()> {
 pub(crate) async fn restore(ctx: &Ctx, args: &RestoreArgs) -> Result<()> {
     let name = &args.grain.grain;
     let snapshot = snapshots::select(ctx, name, &args.snapshot).await?;
-    // Scripts for the first release restore without a terminal and without `--yes`.
-    if !args.dry_run && !args.yes && ctx.settings.environment.stdin_tty {
+    if !args.dry_run && !args.yes {
         // Show the plan before asking for confirmation.
         restore_or_plan(ctx, name, &snapshot, true, args.wait).await?;
         let question = format!("This replaces the data of grain {name}.");

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use crate::fake::{FakeNode, Reaction};
-use crate::{run_in, run_with_screen, run_with_stdin};
+use crate::{run_in, run_with_stdin};
 
 /// Returns a tar archive with these files. A target makes an entry a symbolic link.
 fn archive(entries: &[(&str, &str, Option<&str>)]) -> Vec<u8> {
@@ -63,7 +63,7 @@ fn pulled_folder_appears_under_its_name_or_the_given_one() {
 }
 
 #[test]
-fn pulled_file_replaces_another_one_and_only_a_terminal_shows_it() {
+fn pulled_file_replaces_another_one_with_a_note() {
     let node = FakeNode::start(|_, _| Reaction::Stream {
         kind: "application/octet-stream",
         bytes: b"new".to_vec(),
@@ -80,14 +80,13 @@ fn pulled_file_replaces_another_one_and_only_a_terminal_shows_it() {
     assert_eq!(fs::read_to_string(&file).unwrap(), "old");
 
     let ran = run_in(home.path(), &[&node.address], &args[..3]);
-    assert_eq!(ran.all(&[]), "exit 0\n");
     assert_eq!(fs::read_to_string(&file).unwrap(), "new");
     let copied = format!("web:/srv/page is copied to {target}");
-    let shown = run_with_screen(home.path(), &[&node.address], &args[..3]);
-    assert_eq!(shown, (Some(0), format!("{copied} and has replaced the file that was there\n")));
+    let replaced = format!("{copied} and has replaced the file that was there\n");
+    assert_eq!((ran.status, ran.stderr), (0, replaced));
     fs::remove_file(&file).unwrap();
-    let shown = run_with_screen(home.path(), &[&node.address], &args[..3]);
-    assert_eq!(shown, (Some(0), format!("{copied}\n")));
+    let ran = run_in(home.path(), &[&node.address], &args[..3]);
+    assert_eq!((ran.status, ran.stderr), (0, format!("{copied}\n")));
 }
 
 #[test]

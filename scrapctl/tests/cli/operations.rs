@@ -313,7 +313,7 @@ fn purge_names_the_orphans_that_it_deletes() {
 }
 
 #[test]
-fn restore_asks_for_the_name_only_on_a_terminal() {
+fn restore_needs_a_confirmation() {
     let start = || {
         FakeNode::start(|seen, _| match seen.line.as_str() {
             line if line.starts_with("GET /v1/operations/") => {
@@ -333,11 +333,13 @@ fn restore_asks_for_the_name_only_on_a_terminal() {
     let restore = r#"{"snapshot":"before","dryRun":false}"#;
     let args = ["restore", "web", "before"];
     let with_yes = ["restore", "web", "before", "--yes"];
-    for args in [&args[..], &with_yes] {
-        let node = start();
-        let ran = run(&[&node.address], args);
-        assert_eq!((ran.status, bodies(&node)), (0, vec![restore.to_owned()]), "{ran:?}");
-    }
+    let node = start();
+    let ran = run(&[&node.address], &args);
+    assert_eq!((ran.status, bodies(&node)), (2, vec![plan.to_owned()]), "{ran:?}");
+    assert!(ran.stderr.contains("use --yes"), "{ran:?}");
+    let node = start();
+    let ran = run(&[&node.address], &with_yes);
+    assert_eq!((ran.status, bodies(&node)), (0, vec![restore.to_owned()]), "{ran:?}");
     let node = start();
     let ran = run_on_terminal(&[&node.address], &args, "web");
     assert_eq!(ran.status, 0, "{ran:?}");

@@ -195,8 +195,8 @@ async fn cli_migrates_grains_and_shows_operations() -> anyhow::Result<()> {
     session.cluster.wait_for_copies("book", 2).await?;
     t.golden("snapshot", &["snapshot", "book", "before", quiet])?;
     t.golden("restore-dry-run", &["restore", "book", "before", "--dry-run"])?;
-    t.golden("restore", &["restore", "book", "before", quiet])?;
-    t.golden("restore-unknown", &["restore", "book", "never", quiet])?;
+    t.golden("restore", &["restore", "book", "before", "--yes", quiet])?;
+    t.golden("restore-unknown", &["restore", "book", "never", "--yes", quiet])?;
     t.golden("clone", &["clone", "book", "copy", "--snapshot", "before", quiet])?;
     session.all_ended().await?;
     t.golden("op-ls", &["op", "ls", "--limit", "3"])?;

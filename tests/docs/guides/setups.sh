@@ -384,6 +384,7 @@ page_volumes() {
   ctl snapshot photos earlier
   ctl backup now photos
   now
+  answer 'scrapctl restore' photos
   upto 'scrapctl volume adopt'
   cluster --nodes 1
   on ada zfs create -o "mountpoint=$work/films" guides-ada/films
@@ -418,6 +419,7 @@ page_snapshots() {
   grains web
   upto 'scrapctl restore'
   now
+  answer 'scrapctl restore' web
   answer 'scrapctl rm' before-upgrade
 }
 
