@@ -72,10 +72,9 @@ pub(crate) fn parse(
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<ScrapctlArgs, clap::Error> {
     let words = familiar::translate(words.into_iter().map(Into::into).collect())?;
-    // `-h` keeps the list of all commands, because scripts read it.
     let mut root = match words.as_slice() {
         [_] => help::with_first_screen(command()),
-        [_, only] if only == "--help" => help::with_first_screen(command()),
+        [_, only] if only == "--help" || only == "-h" => help::with_first_screen(command()),
         _ => command(),
     };
     let words = help_as_option(words);

@@ -5,7 +5,6 @@
 
 mod addresses;
 pub mod args;
-pub(crate) mod demo;
 mod doctor;
 mod first_config;
 mod first_network;
@@ -74,7 +73,6 @@ pub fn main(cli: Cli) -> ExitCode {
         }
         DaemonCommand::Completion { shell } => manual::completion(shell),
         DaemonCommand::Man { dir } => manual::man(&dir),
-        DaemonCommand::Demo(args) => demo::main(args),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -327,6 +325,14 @@ mod tests {
     use std::io::{Error, ErrorKind};
 
     use super::*;
+    use crate::config::OnShutdown;
+
+    /// `scrap-demo` checks that it writes this file.
+    #[test]
+    fn configuration_of_a_demo_is_valid() {
+        let config = Config::parse(include_str!("../demo/src/ada.toml")).unwrap();
+        assert_eq!(config.on_shutdown, OnShutdown::Stop);
+    }
 
     #[test]
     fn system_errors_have_hints() {

@@ -65,8 +65,8 @@ def command_lines(page: str) -> Iterator[tuple[str, bool]]:
 def parse(words: list[str], home: str) -> str:
     """Return the error of a program for its arguments, or nothing if it accepts them."""
     if words[0] == "scrapd" and words[1] != "help":
-        # These would pass `--help` on to another program.
-        if {"--", "demo"} & set(words):
+        # After `--`, `--help` is no option, and the command would run.
+        if "--" in words:
             return "this command line cannot be checked"
         words = [*words, "--help"]
     result = subprocess.run(

@@ -104,7 +104,7 @@ pub(crate) struct ConfirmOffArgs {
     #[command(flatten)]
     pub(crate) node: NodeArgs,
     /// Do not ask for confirmation; repeat the name to confirm that you have verified that this node is off
-    #[arg(long, alias = "yes-it-is-off", value_name = "NODE")]
+    #[arg(long, value_name = "NODE")]
     pub(crate) yes: Option<Name>,
     /// Only show what would happen to each of its grains, and what would be lost
     #[arg(long)]

@@ -127,7 +127,7 @@ pub(crate) struct LaunchArgs {
     #[arg(long, requires = "host")]
     pub(crate) public: bool,
     /// Policy for copies and failover
-    #[arg(long, alias = "protect", value_name = "POLICY", add = complete::name(names::POLICY))]
+    #[arg(long, value_name = "POLICY", add = complete::name(names::POLICY))]
     pub(crate) policy: Option<Name>,
     /// Health check: port that must accept connections
     #[arg(long, value_name = "PORT")]

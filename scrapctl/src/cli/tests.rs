@@ -48,7 +48,8 @@ fn first_help_fits_a_screen_and_leads_to_all_commands() {
     assert!(first.lines().count() < 24 && first.lines().all(|it| it.len() <= 80), "{first}");
     assert!(first.contains(": scrapctl help\n"), "{first}");
     assert!(help::FIRST.iter().all(|(name, _)| super::command().find_subcommand(name).is_some()));
-    assert!(["help", "-h"].into_iter().all(|word| help(word).contains("\n  rebalance ")));
+    assert_eq!(help("-h"), first);
+    assert!(help("help").contains("\n  rebalance "));
 }
 
 #[test]
@@ -172,30 +173,6 @@ fn snapshot_is_removed_by_its_grain_and_name() {
     assert_eq!(targets("web"), removed(None));
     assert_eq!(targets("web@before"), removed(Some("before")));
     assert_eq!((targets("web@"), targets("@before")), (None, None));
-}
-
-#[test]
-fn old_flags_have_the_same_effect() {
-    for flag in ["--policy", "--protect"] {
-        let cli =
-            ScrapctlArgs::try_parse_from(["scrapctl", "launch", "process", "web", flag, "gold"]);
-        match cli.unwrap().command {
-            super::ScrapctlCommand::Launch(args) => {
-                assert_eq!(args.policy.unwrap().as_str(), "gold")
-            }
-            other => panic!("{other:?}"),
-        }
-    }
-    for flag in ["--yes", "--yes-it-is-off"] {
-        let cli =
-            ScrapctlArgs::try_parse_from(["scrapctl", "node", "confirm-off", "bob", flag, "bob"]);
-        match cli.unwrap().command {
-            super::ScrapctlCommand::Node(super::NodeCommand::ConfirmOff(args)) => {
-                assert_eq!(args.yes.unwrap().as_str(), "bob");
-            }
-            other => panic!("{other:?}"),
-        }
-    }
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! The command line of `scrapd`, as types for clap. [`crate::cli`] runs the commands.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
@@ -77,9 +76,6 @@ pub enum DaemonCommand {
         /// The directory
         dir: PathBuf,
     },
-    /// Run `scrap-demo`, a demo cluster on this machine
-    #[command(hide = true, disable_help_flag = true)]
-    Demo(Demo),
 }
 
 /// The path of the configuration.
@@ -245,7 +241,7 @@ pub struct Recover {
     #[arg(long, conflicts_with_all = ["survivor", "dry_run", "confirm"])]
     pub show: bool,
     /// Output of `--show` from another survivor; repeat it for each one
-    #[arg(long, alias = "other", value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     pub survivor: Vec<PathBuf>,
     /// Only print what would be done
     #[arg(long)]
@@ -306,14 +302,6 @@ pub struct CheckConfig {
     pub config: ConfigPath,
 }
 
-/// Arguments of `scrapd demo`.
-#[derive(Debug, Args)]
-pub struct Demo {
-    /// Arguments of `scrap-demo`
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    pub args: Vec<OsString>,
-}
-
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory as _;
@@ -332,15 +320,6 @@ mod tests {
             let cli = Cli::try_parse_from(line).unwrap();
             let DaemonCommand::CheckConfig(args) = cli.command else { panic!("{arguments:?}") };
             assert_eq!(args.file.unwrap_or(args.config.config), PathBuf::from("a.toml"));
-        }
-    }
-
-    #[test]
-    fn recover_accepts_the_old_name_of_survivor() {
-        for flag in ["--survivor", "--other"] {
-            let cli = Cli::try_parse_from(["scrapd", "recover", flag, "a.txt"]).unwrap();
-            let DaemonCommand::Recover(args) = cli.command else { panic!("{flag}") };
-            assert_eq!(args.survivor, [PathBuf::from("a.txt")]);
         }
     }
 }

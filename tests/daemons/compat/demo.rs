@@ -67,7 +67,7 @@ impl RunningDemo {
 
     /// Starts all nodes with their data.
     pub(crate) async fn start(&self) -> anyhow::Result<()> {
-        let up = format!("scrapd demo --dir {} up", self.dir.display());
+        let up = format!("scrap-demo --dir {} up", self.dir.display());
         self.home.run(&up, 0).await.map(drop).with_context(|| format!("`{up}`"))
     }
 

@@ -1,12 +1,10 @@
-//! Tests that the data and the interface of the first release, commit `03f6be8`, still work. Each test reports
-//! everything that does not work, not only the first failure. `README.md` describes the archives.
+//! Tests that the data of the first release, commit `03f6be8`, still opens. The test reports everything that does not
+//! work, not only the first failure. `README.md` describes the archive.
 
 mod archives;
 mod cluster;
-mod command_lines;
 mod demo;
 mod home;
-mod interface;
 
 use anyhow::bail;
 
@@ -20,7 +18,7 @@ impl FailureReport {
         self.0.push(failure);
     }
 
-    /// Records an error. `feature` names the feature of the first release that does not work.
+    /// Records an error. `feature` names what does not work.
     fn check<T>(&mut self, feature: &str, result: anyhow::Result<T>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
@@ -37,7 +35,7 @@ impl FailureReport {
             return Ok(());
         }
         bail!(
-            "this worked in the first release (03f6be8) and does not work any more:\n  {}",
+            "this does not work with the data of the first release (03f6be8):\n  {}",
             self.0.join("\n  ")
         )
     }
