@@ -108,8 +108,7 @@ impl ManifestKind {
     }
 }
 
-/// Writes the stored names of all keys, so that older nodes can read the manifest. [`ManifestForm`] writes the names
-/// that users read.
+/// Writes the stored names of all keys, as the API does. [`ManifestForm`] writes the names that users read.
 impl Serialize for Manifest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut document = serializer.serialize_struct("Manifest", KEYS.len())?;

@@ -173,7 +173,7 @@ fn add_key_names(definitions: &mut Map<String, Value>) {
         let Some(Value::Object(properties)) = definition.get_mut("properties") else { continue };
         let Some(Value::Object(property)) = properties.remove(stored) else { continue };
         let text = property.get("description").and_then(Value::as_str).unwrap_or_default();
-        let text = format!("Old name of `{manifest}`. {text}");
+        let text = format!("API name of `{manifest}`. {text}");
         let mut old = property.clone();
         old.extend([
             ("description".to_owned(), json!(text)),

@@ -80,7 +80,7 @@ fn explain_describes_blocks_and_values() {
         "grain.spec.protect",
         expect![[r#"
             grain.spec.protect: a name
-              Old name of `policy`. Name of the policy that protects the grain.
+              API name of `policy`. Name of the policy that protects the grain.
               Name of an object, such as a grain, a node or a policy. Used for display and lookup, never as a path.
               1 to 63 characters of `a-z`, `0-9` and `-`, beginning and ending with a letter or digit (a DNS label, RFC 1123).
               default: standard"#]],

@@ -1,5 +1,5 @@
 //! Keys whose name in manifests differs from their stored name. The log, the replicated state, the API and the messages
-//! between nodes contain the stored name, because clients and older nodes read it.
+//! between nodes contain the stored name, which never changes.
 //!
 //! Users can write either name, but only one of the two in the same object. Texts for users contain the name in
 //! manifests.

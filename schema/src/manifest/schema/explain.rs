@@ -111,8 +111,8 @@ fn value_at<'s>(value: &'s Value, path: &[&str]) -> &'s Value {
     path.iter().try_fold(value, |value, key| value.get(*key)).unwrap_or(&NOTHING)
 }
 
-/// Returns whether the schema of a key belongs to an old name.
-fn is_old(property: &Value) -> bool {
+/// Returns whether the schema of a key belongs to its name in the API.
+fn is_api_name(property: &Value) -> bool {
     property.get("deprecated").is_some()
 }
 
@@ -141,19 +141,19 @@ impl<'s> SchemaNode<'s> {
         self.key.get(key).or_else(|| self.kind.get(key))
     }
 
-    /// Returns the keys inside with their schemas, including the old names of keys.
+    /// Returns the keys inside with their schemas, including their names in the API.
     fn properties(self) -> impl Iterator<Item = (&'s str, &'s Value)> + Clone {
         let inside = self.item().unwrap_or(self);
         let properties = value_at(inside.kind, &["properties"]).as_object().into_iter().flatten();
         properties.map(|(name, property)| (name.as_str(), property))
     }
 
-    /// Returns the present names of the keys inside.
+    /// Returns the keys inside, by their names in manifests.
     fn keys(self) -> impl Iterator<Item = &'s str> + Clone {
-        self.properties().filter(|(_, property)| !is_old(property)).map(|(name, _)| name)
+        self.properties().filter(|(_, property)| !is_api_name(property)).map(|(name, _)| name)
     }
 
-    /// Returns the present name of the key that a misspelt one probably means.
+    /// Returns the key that a misspelt one probably means, by its name in manifests.
     fn nearest_key(self, segment: &str) -> Option<&'s str> {
         let near = nearest(segment, self.properties().map(|(name, _)| name))?;
         Some(KEY_NAMES.iter().find(|name| name.stored == near).map_or(near, |name| name.manifest))
@@ -236,7 +236,7 @@ impl<'s> SchemaNode<'s> {
                 description: first_sentences(&description),
             }
         };
-        self.properties().filter(|(_, property)| !is_old(property)).map(field).collect()
+        self.properties().filter(|(_, property)| !is_api_name(property)).map(field).collect()
     }
 }
 

@@ -113,7 +113,7 @@ fn errors_in_values_have_the_name_that_was_written() {
 }
 
 #[test]
-fn specs_in_the_log_keep_the_old_names() {
+fn specs_in_the_log_keep_the_stored_names() {
     let grain = json!({"command": ["run"], "protect": "gold", "place": {"prefer": "n1"}});
     let policy = json!({"snapshots": {"keep-last": 1, "keep-hourly": 2, "keep-daily": 3}});
     let grain_again =

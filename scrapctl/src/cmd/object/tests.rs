@@ -27,7 +27,7 @@ fn edit_sends_a_changed_manifest() {
 }
 
 #[test]
-fn edit_accepts_the_old_name_of_a_key() {
+fn edit_accepts_the_api_name_of_a_key() {
     let policy = |line: &'static str| {
         edited(move |text| {
             assert!(text.contains("\n  policy: standard\n"), "{text}");
