@@ -23,7 +23,7 @@ use super::error::NetError;
 use super::interfaces::Interfaces;
 use super::policy::interface_on_node;
 use super::program::NetProgram;
-use super::routing::{self, PresentRouting, RoutingRequirements};
+use super::routing::{self, RouteEntry, RoutingRequirements};
 use super::second_networks::announcing_interface;
 use super::{
     Attachment, ClusterAddresses, Interface, LocalNetwork, NetChanges, NetSettings, check,
@@ -231,9 +231,8 @@ impl HostNet {
         self.kernel.restore()?;
         let families: &[bool] = if self.kernel.has_v6() { &[true, false] } else { &[true] };
         for v4 in families.iter().copied() {
-            let PresentRouting { entries, mut upgrade, .. } = present_routing(v4).await?;
-            upgrade.extend(routing::change_commands(&BTreeSet::new(), &entries));
-            run_batch(IP, &[family(v4)], &upgrade).await?;
+            let commands = routing::change_commands(&BTreeSet::new(), &present_routing(v4).await?);
+            run_batch(IP, &[family(v4)], &commands).await?;
         }
         apply_blocks(&BTreeSet::new()).await?;
         self.set_queue_rules(false).await?;
@@ -276,7 +275,7 @@ impl HostNet {
     async fn apply_plan(&self, state: &mut HostNetState, plan: &NetworkPlan) -> Vec<NetError> {
         let new = &plan.grain_interfaces - &state.known_interfaces(plan);
         let HostNetState { loaded, filtered, drops, links, .. } = state;
-        let (link_errors, blocks, filters, table, upgrade4, upgrade6, (), ()) = tokio::join!(
+        let (link_errors, blocks, filters, table, routing4, routing6, (), ()) = tokio::join!(
             links.apply(&self.settings.table, &plan.links, &plan.interfaces),
             apply_blocks(&plan.blocks),
             apply_filters(filtered, plan),
@@ -286,22 +285,9 @@ impl HostNet {
             flush_unresolved_neighbours(&new),
             docker::accept_grains(plan)
         );
-        let (is_loaded, has_blocks) = (table.is_ok(), blocks.is_ok());
-        let mut errors: Vec<NetError> =
-            [blocks, filters, table].into_iter().filter_map(Result::err).collect();
-        for (v4, upgrade) in [(true, upgrade4), (false, upgrade6)] {
-            match upgrade {
-                // The rules of an earlier version isolate its running grains until the table does.
-                Ok(commands) if is_loaded => {
-                    errors.extend(run_batch(IP, &[family(v4)], &commands).await.err())
-                }
-                Ok(_) => (),
-                Err(error) => errors.push(error),
-            }
-        }
-        if errors.is_empty() {
-            errors.extend(self.kernel.restore_source_marks().err());
-        }
+        let has_blocks = blocks.is_ok();
+        let results = [blocks, filters, table, routing4, routing6];
+        let mut errors: Vec<NetError> = results.into_iter().filter_map(Result::err).collect();
         // Without the policies, these settings would make the machine a router.
         if has_blocks {
             errors.extend(self.kernel.apply(&plan.uplink_settings).err());
@@ -399,21 +385,16 @@ async fn present_blocks() -> Result<BTreeSet<Block>, NetError> {
     }
 }
 
-/// Changes the routing entries of one family that differ from the requirements. Returns the commands that remove the
-/// rules of an earlier version.
-async fn apply_routing(
-    requirements: Option<&RoutingRequirements>,
-) -> Result<Vec<String>, NetError> {
-    let Some(requirements) = requirements else { return Ok(Vec::new()) };
+/// Changes the routing entries of one family that differ from the requirements.
+async fn apply_routing(requirements: Option<&RoutingRequirements>) -> Result<(), NetError> {
+    let Some(requirements) = requirements else { return Ok(()) };
     let present = present_routing(requirements.v4).await?;
-    let required = routing::required_entries(requirements);
-    let commands = routing::change_commands(&required, &present.entries);
-    run_batch(IP, &[family(requirements.v4)], &commands).await?;
-    Ok(present.upgrade)
+    let commands = routing::change_commands(&routing::required_entries(requirements), &present);
+    run_batch(IP, &[family(requirements.v4)], &commands).await
 }
 
 /// Returns the routing entries of SCRAP that the kernel has.
-async fn present_routing(v4: bool) -> Result<PresentRouting, NetError> {
+async fn present_routing(v4: bool) -> Result<BTreeSet<RouteEntry>, NetError> {
     let output = IP.run(&[family(v4), "-d", "-j", "-batch", "-"], routing::QUESTIONS).await?;
     routing::parse_entries(&output).map_err(|source| NetError::Answer { program: IP.name, source })
 }

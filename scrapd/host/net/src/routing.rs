@@ -12,27 +12,14 @@ use serde::Deserialize;
 
 use super::{GATEWAY4, GATEWAY6};
 
-mod old_rules;
-
 /// Protocol number that identifies the entries of SCRAP.
 pub const PROTOCOL_NUMBER: u8 = 72;
 /// Metric that is worse than that of any route of the runtime.
 const WORST: u32 = 2_147_483_647;
 
 /// Queries for `ip -details -json -batch`, in the order in which [`parse_entries`] parses the answers.
-pub const QUESTIONS: &str = "rule show\nroute show table 7272 proto 72 type blackhole\n\
-                             route show table main proto 72 type blackhole\nneigh show proxy\naddr show dev lo\n";
-
-/// The routing state of the kernel for IPv4 or IPv6.
-#[derive(Debug)]
-pub struct PresentRouting {
-    /// The entries of SCRAP.
-    pub entries: BTreeSet<RouteEntry>,
-    /// The commands that remove the routing rules of versions up to 0.1.5, and their table.
-    pub upgrade: Vec<String>,
-    /// Whether a rule of another program has got ahead of the rule for the table `local` under such a version.
-    pub is_local_outranked: bool,
-}
+pub const QUESTIONS: &str =
+    "route show table main proto 72 type blackhole\nneigh show proxy\naddr show dev lo\n";
 
 /// An entry of the kernel: the arguments of an `ip` command without its verb.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,19 +102,13 @@ pub fn change_commands(
     add.chain(remove.into_iter().map(|entry| entry.command("del"))).collect()
 }
 
-/// Parses the answers to [`QUESTIONS`].
+/// Returns the entries of SCRAP in the answers to [`QUESTIONS`].
 ///
 /// # Errors
 /// If an answer is invalid.
-pub fn parse_entries(answers: &str) -> Result<PresentRouting, serde_json::Error> {
+pub fn parse_entries(answers: &str) -> Result<BTreeSet<RouteEntry>, serde_json::Error> {
     let mut answers = serde_json::Deserializer::from_str(answers).into_iter::<serde_json::Value>();
     let mut next = || answers.next().unwrap_or(Ok(serde_json::Value::Array(Vec::new())));
-    let rules: Vec<old_rules::Rule> = serde_json::from_value(next()?)?;
-    let mut upgrade = old_rules::removal_commands(&rules);
-    let old_routes: Vec<RouteAnswer> = serde_json::from_value(next()?)?;
-    if !old_routes.is_empty() {
-        upgrade.push(format!("route flush table {} proto {PROTOCOL_NUMBER}", old_rules::TABLE));
-    }
     let routes: Vec<RouteAnswer> = serde_json::from_value(next()?)?;
     let addresses = routes.iter().filter_map(|route| route.dst.parse().ok());
     let mut all: BTreeSet<RouteEntry> = addresses.map(RouteEntry::route).collect();
@@ -140,8 +121,7 @@ pub fn parse_entries(answers: &str) -> Result<PresentRouting, serde_json::Error>
     if addresses.any(|address| address.local == Some(IpAddr::V4(GATEWAY4))) {
         all.insert(RouteEntry::gateway());
     }
-    let is_local_outranked = old_rules::is_local_outranked(&rules);
-    Ok(PresentRouting { entries: all, upgrade, is_local_outranked })
+    Ok(all)
 }
 
 #[derive(Deserialize)]

@@ -148,13 +148,8 @@ impl Lab {
         enter(&self.namespace_name(name), work)
     }
 
-    /// Returns the file in which a node records the original settings of its kernel.
-    pub(crate) fn memory_of(&self, node: &str) -> std::path::PathBuf {
-        self.folder.path().join(node)
-    }
-
     pub(crate) fn node(&self, name: &'static str) -> Node {
-        let memory = self.memory_of(name);
+        let memory = self.folder.path().join(name);
         let settings = NetSettings {
             uplink: "eth0".to_owned(),
             others: [("devices".parse().unwrap(), "eth1".to_owned())].into(),

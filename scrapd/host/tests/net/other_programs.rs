@@ -1,13 +1,12 @@
-//! Tests the network of grains beside other programs that configure the node: VPNs, network managers, and an earlier
-//! version of `scrapd`.
+//! Tests the network of grains beside other programs that configure the node: VPNs and network managers.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, NetProblem, interface};
+use scrap_host::net::{AllowRule, FirewallPeers, FirewallProtocol, NetProblem};
 
 use crate::isolation::assert_isolated;
-use crate::lab::{GRAINS, Lab, Node, attachment, attempt, lan4, lan6};
+use crate::lab::{Lab, Node, attachment, attempt, lan4, lan6};
 use crate::probe::Receivers;
 
 /// The rules that `wg-quick` adds for `AllowedIPs = 0.0.0.0/0, ::/0`. They have no priorities.
@@ -19,7 +18,7 @@ const TAILSCALE: &[&str] = &[
     "pref 5250 fwmark 0x80000/0xff0000 unreachable",
     "pref 5270 table 52",
 ];
-/// Rules of an operator that resemble those of version 0.1.5.
+/// Rules of an operator that come before those of the VPNs.
 const LOW_PRIORITIES: &[&str] =
     &["pref 1 iif other goto 5", "pref 5 table 52", "pref 9 iif other blackhole", "pref 10 nop"];
 
@@ -190,83 +189,6 @@ fn removal_keeps_what_other_programs_have_set() {
     for address in ["10.1.0.0", "10.1.0.1", "10.1.0.2", "10.1.0.3"] {
         assert!(all.concat().contains(address), "{address}: {all:#?}");
     }
-}
-
-/// Adds the routing rules of version 0.1.5 to a node with its grains.
-fn add_old_rules(lab: &Lab, node: &str) {
-    for family in ["-4", "-6"] {
-        let add =
-            |rule: &str| lab.ip(node, &format!("{family} rule add pref {rule} protocol kernel"));
-        for rule in [
-            "10 nop",
-            "5 lookup local",
-            "6 iif lo goto 10",
-            "7 fwmark 0x2000000/0x2000000 goto 10",
-            "1 iif lo goto 5",
-            "2 iif eth0 goto 5",
-            "3 fwmark 0x2000000/0x2000000 goto 5",
-            "8 lookup 7272",
-            "9 blackhole",
-        ] {
-            add(rule);
-        }
-        for (_, _, last) in GRAINS.into_iter().filter(|grain| grain.1 == node) {
-            add(&format!("4 iif {} blackhole", interface(&attachment(last, vec![], vec![])).host));
-            let address: IpAddr =
-                if family == "-4" { lan4(last).into() } else { lan6(last).into() };
-            lab.ip(node, &format!("route add blackhole {address} table 7272 proto 72"));
-        }
-        lab.ip(node, &format!("{family} rule del pref 0 lookup local"));
-    }
-    lab.set(node, "ipv4/conf/eth0/src_valid_mark", "1");
-    std::fs::write(lab.memory_of(node), r#"{"ipv4/conf/eth0/src_valid_mark": "0"}"#).unwrap();
-}
-
-#[test]
-#[ignore = "needs network"]
-fn upgrade_replaces_the_old_rules_while_grains_run() {
-    let (lab, mut nodes) = Lab::with_grains();
-    add_old_rules(&lab, "a");
-    for node in ["a", "b"] {
-        start_vpn(&lab, node, "wg0", &[TAILSCALE, &["pref 9 iif other blackhole"]].concat());
-    }
-    std::thread::scope(|scope| {
-        let ping = scope
-            .spawn(|| lab.run("client", &format!("ping -q -c 200 -i 0.005 -W 5 {}", lan4(11))));
-        nodes.values().for_each(Node::apply);
-        let output = ping.join().unwrap();
-        assert!(output.contains(" 200 received"), "{output}");
-    });
-    assert_eq!(rules_of(&lab, "a"), rules_of(&lab, "b"));
-    assert!(!lab.ip("a", "route show table all").contains("7272"));
-    assert_eq!(lab.get("a", "ipv4/conf/eth0/src_valid_mark").trim(), "0");
-    lab.nft("a", "flush ruleset");
-    assert_isolated(&lab, &Receivers::new(&lab), "after the upgrade and a flush");
-    let a = nodes.get_mut("a").unwrap();
-    allow_pings(a);
-    a.apply();
-    assert_reaches(&lab, "client", 41, "after the upgrade");
-    assert_eq!(problems(a), [""; 0]);
-}
-
-#[test]
-#[ignore = "needs network"]
-fn upgrade_reports_a_rule_that_has_got_ahead_of_the_local_one() {
-    let (lab, nodes) = Lab::with_grains();
-    add_old_rules(&lab, "a");
-    start_vpn(&lab, "a", "wg0", WG_QUICK);
-    nodes["a"].apply();
-    let named = problems(&nodes["a"]);
-    assert!(named.len() == 2 && named[0].contains("restart the VPN"), "{named:?}");
-    for family in ["-4", "-6"] {
-        for verb in ["del", "add"] {
-            WG_QUICK
-                .iter()
-                .for_each(|rule| drop(lab.ip("a", &format!("{family} rule {verb} {rule}"))));
-        }
-    }
-    assert_eq!(problems(&nodes["a"]), [""; 0]);
-    assert_reaches(&lab, "client", 11, "after the restart of the VPN");
 }
 
 #[test]

@@ -161,20 +161,6 @@ impl Kernel {
         Ok(names.filter(|name| name != "all" && !is_grain_interface(name)).collect())
     }
 
-    /// Restores `src_valid_mark`, which only the routing rules of versions up to 0.1.5 needed.
-    pub(super) fn restore_source_marks(&self) -> Result<(), NetError> {
-        let (marks, others): (BTreeMap<_, _>, _) = self
-            .original_values()?
-            .into_iter()
-            .partition(|(path, _)| path.ends_with("/src_valid_mark"));
-        if marks.is_empty() {
-            return Ok(());
-        }
-        let mut existing = marks.iter().filter(|(path, _)| self.get(path).is_some());
-        existing.try_for_each(|(path, value)| self.set(path, value))?;
-        self.store_original_values(&others)
-    }
-
     /// Restores the original values, except for those that another program has changed or needs by now.
     pub(super) fn restore(&self) -> Result<(), NetError> {
         let mut values = self.original_values()?;
@@ -234,11 +220,7 @@ impl Kernel {
         }
         // An interface that is created again has the default settings.
         before.retain(|path, _| self.root.join(path).exists());
-        self.store_original_values(&before)
-    }
-
-    fn store_original_values(&self, values: &BTreeMap<String, String>) -> Result<(), NetError> {
-        let text = serde_json::to_vec_pretty(values).map_err(io::Error::from);
+        let text = serde_json::to_vec_pretty(&before).map_err(io::Error::from);
         let new = self.backup.with_extension("new");
         text.and_then(|text| fs::write(&new, text))
             .and_then(|()| fs::rename(&new, &self.backup))

@@ -119,23 +119,13 @@ async fn block_problems(required: &BTreeSet<Block>) -> Vec<NetProblem> {
         .collect()
 }
 
-fn local_rule_problem(v4: bool) -> NetProblem {
-    let list = if v4 { "ip rule" } else { "ip -6 rule" };
-    NetProblem::Host(NetError::Host {
-        problem: format!(
-            "`{list}` shows a rule before the one for the table `local`, so this node can be unreachable"
-        ),
-        hint: "restart the VPN or the other program that has added this rule".to_owned(),
-    })
-}
-
 /// Returns the routing entries of one family that are missing, and those that should not exist.
 async fn routing_problems(
     requirements: &RoutingRequirements,
     known_interfaces: &BTreeSet<String>,
 ) -> Vec<NetProblem> {
-    let (present, is_local_outranked) = match present_routing(requirements.v4).await {
-        Ok(present) => (present.entries, present.is_local_outranked),
+    let present = match present_routing(requirements.v4).await {
+        Ok(present) => present,
         Err(error) => return vec![NetProblem::Unclear(error)],
     };
     // The entries for new interfaces are not missing: the next `apply` creates them.
@@ -147,6 +137,5 @@ async fn routing_problems(
     let allowed = routing::required_entries(requirements);
     let unwanted =
         present.difference(&allowed).map(RouteEntry::to_string).map(NetProblem::Unwanted);
-    let local = is_local_outranked.then(|| local_rule_problem(requirements.v4));
-    missing.chain(unwanted).chain(local).collect()
+    missing.chain(unwanted).collect()
 }

@@ -3,17 +3,13 @@
 use super::*;
 
 /// Answer of iproute2 6.1 on a machine without SCRAP.
-const FRESH: &str = r#"[{"priority":0,"src":"all","table":"local"},{"priority":32766,"src":"all","table":"main"}]
-[]
-[]
+const FRESH: &str = r#"[]
 [{"dst":"192.168.60.61","dev":"eth0","proxy":null},{"dst":"169.254.0.1","dev":"scr0","proxy":null}]
 [{"ifname":"lo","addr_info":[{"family":"inet","local":"127.0.0.1","prefixlen":8}]}]
 "#;
 
 /// Answer on a machine with one grain.
-const ARRANGED: &str = r#"[{"priority":0,"src":"all","table":"local"},{"priority":32766,"src":"all","table":"main"}]
-[]
-[{"type":"blackhole","dst":"192.168.60.40","metric":2147483647,"flags":[]}]
+const ARRANGED: &str = r#"[{"type":"blackhole","dst":"192.168.60.40","metric":2147483647,"flags":[]}]
 [{"dst":"192.168.60.40","dev":"eth0","proxy":null,"protocol":"72"},{"dst":"169.254.0.1","dev":"scr000000000001","proxy":null,"protocol":"72"}]
 [{"ifname":"lo","addr_info":[{"local":"127.0.0.1"},{"local":"169.254.0.1"}]}]
 "#;
@@ -29,7 +25,7 @@ fn requirements() -> RoutingRequirements {
 #[test]
 fn changes_add_proxy_entries_last_and_keep_those_of_other_programs() {
     let changes =
-        change_commands(&required_entries(&requirements()), &parse_entries(FRESH).unwrap().entries);
+        change_commands(&required_entries(&requirements()), &parse_entries(FRESH).unwrap());
     let at = |line: &str| {
         let found = changes.iter().position(|change| change.starts_with(line));
         found.unwrap_or_else(|| panic!("no {line} in {changes:#?}"))
@@ -42,7 +38,7 @@ fn changes_add_proxy_entries_last_and_keep_those_of_other_programs() {
     assert!(at(gateway) > at("route add blackhole 192.168.60.40 table main"));
     let v6 = RoutingRequirements { v4: false, addresses: BTreeMap::new(), ..requirements() };
     let changes =
-        super::change_commands(&required_entries(&v6), &parse_entries(FRESH).unwrap().entries);
+        super::change_commands(&required_entries(&v6), &parse_entries(FRESH).unwrap());
     assert!(
         changes.contains(&"neigh add proxy fe80::1 dev scr000000000001 protocol 72".to_owned())
     );
@@ -50,7 +46,7 @@ fn changes_add_proxy_entries_last_and_keep_those_of_other_programs() {
 
 #[test]
 fn changes_are_empty_when_all_entries_exist() {
-    let present = parse_entries(ARRANGED).unwrap().entries;
+    let present = parse_entries(ARRANGED).unwrap();
     assert_eq!(change_commands(&required_entries(&requirements()), &present), Vec::<String>::new());
     let fewer = RoutingRequirements {
         existing_interfaces: BTreeSet::new(),
@@ -71,7 +67,7 @@ fn node_answers_on_the_interface_of_each_address() {
     wanted.addresses.insert("10.0.20.40".parse().unwrap(), Some("eth0.20".to_owned()));
     wanted.addresses.insert("10.0.30.40".parse().unwrap(), None);
     let changes =
-        change_commands(&required_entries(&wanted), &parse_entries(ARRANGED).unwrap().entries);
+        change_commands(&required_entries(&wanted), &parse_entries(ARRANGED).unwrap());
     let expected = [
         "route add blackhole 10.0.20.40 table main metric 2147483647 proto 72",
         "route add blackhole 10.0.30.40 table main metric 2147483647 proto 72",
@@ -82,6 +78,6 @@ fn node_answers_on_the_interface_of_each_address() {
 
 #[test]
 fn present_rejects_invalid_output() {
-    assert!(parse_entries("[{\"priority\":\"x\"}]").is_err());
+    assert!(parse_entries("[{\"dst\":1}]").is_err());
     assert!(parse_entries("nothing").is_err());
 }
