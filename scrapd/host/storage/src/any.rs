@@ -34,15 +34,6 @@ pub enum AnyDatasets {
 }
 
 impl AnyDatasets {
-    /// Sets whether new snapshots of ordinary directories contain extended attributes, fifos and sockets. Nodes of
-    /// version 0.1.0 cannot receive such snapshots. With ZFS, this has no effect.
-    pub fn set_extended(&self, extended: bool) {
-        match self {
-            Self::Dir(datasets) => datasets.set_extended(extended),
-            Self::Mem(_) | Self::Zfs(_) => (),
-        }
-    }
-
     /// Returns why containers cannot write to volumes in this storage, as a predicate for the node.
     #[must_use]
     pub fn lacks_idmap(&self) -> Option<String> {

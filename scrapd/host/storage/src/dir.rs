@@ -26,7 +26,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use scrap_host_os::sync::lock;
@@ -62,7 +61,6 @@ mod view;
 
 use files::Staging;
 use folder::{Folder, Meta, StoredRole};
-use scan::KeptAttributes;
 pub use view::remove_temporary;
 
 /// Free space that a receive and the preparation of a copy must leave, so that a node with a full disk can still work
@@ -84,8 +82,6 @@ struct DirBackend {
     locks: Mutex<BTreeMap<DatasetId, DirDatasetLock>>,
     /// Incremented when a change to a dataset invalidates the receives that began before it.
     generations: Mutex<BTreeMap<DatasetId, u64>>,
-    /// Whether new snapshots contain extended attributes, fifos and sockets.
-    extended: AtomicBool,
 }
 
 impl DirBackend {
@@ -118,10 +114,6 @@ impl DirBackend {
         }
         ids.sort();
         Ok(ids)
-    }
-
-    fn kept_attributes(&self) -> KeptAttributes {
-        KeptAttributes::for_current_user(self.extended.load(Ordering::Relaxed))
     }
 
     /// Returns an error if the disk has not enough space for this many bytes.
@@ -225,7 +217,7 @@ impl DirBackend {
                 transfer::promote(self, &folder, &mut meta)
             }
             (DatasetRole::Standby, StoredRole::Owner) => {
-                if head::written(&folder, &meta, self.kept_attributes())?.bytes.0 > 0 {
+                if head::written(&folder, &meta)?.bytes.0 > 0 {
                     return Err(Cause::changed_since(meta.newest()));
                 }
                 meta.epoch = epoch;
@@ -249,7 +241,7 @@ impl DirBackend {
         let folder = self.folder(id);
         let meta = folder.existing_meta()?;
         if meta.role_of(id) == DatasetRole::Owner {
-            return head::written(&folder, &meta, self.kept_attributes());
+            return head::written(&folder, &meta);
         }
         let size = meta.line.last().map(|row| folder.manifest(row)).transpose()?;
         Ok(Written { bytes: Bytes(0), head: Bytes(size.map_or(0, |manifest| manifest.size())) })
@@ -267,7 +259,7 @@ impl DirBackend {
             return Ok(row.snapshot.clone());
         }
         check::role(meta.role_of(id), DatasetRole::Owner)?;
-        head::create_snapshot(&folder, &mut meta, name, now, self.kept_attributes())
+        head::create_snapshot(&folder, &mut meta, name, now)
     }
 
     fn prune(&self, id: DatasetId, guids: &[Guid]) -> files::Result<()> {
@@ -317,8 +309,7 @@ impl DirDatasets {
     /// Returns an error if the file system fails or the metadata of a dataset is invalid.
     pub async fn open(root: &Path) -> std::result::Result<Self, Cause> {
         let (locks, generations) = (Mutex::default(), Mutex::default());
-        let extended = AtomicBool::new(true);
-        let inner = Arc::new(DirBackend { root: root.to_owned(), locks, generations, extended });
+        let inner = Arc::new(DirBackend { root: root.to_owned(), locks, generations });
         let opened = Self { inner: Arc::clone(&inner) };
         blocking(move || {
             for (folder, mode) in
@@ -331,12 +322,6 @@ impl DirDatasets {
         })
         .await?;
         Ok(opened)
-    }
-
-    /// Sets whether new snapshots contain extended attributes, fifos and sockets. Nodes of version 0.1.0 cannot receive
-    /// such snapshots.
-    pub(crate) fn set_extended(&self, extended: bool) {
-        self.inner.extended.store(extended, Ordering::Relaxed);
     }
 
     /// Runs blocking work while holding the lock of a dataset. The work keeps the lock until it ends, even if the

@@ -101,8 +101,8 @@ impl Datasets for DirDatasets {
     }
 
     async fn left_out(&self, grain: GrainId) -> Result<Vec<String>> {
-        let (head, kept) = (self.path(grain), self.inner.kept_attributes());
-        let listed = blocking(move || scan::left_out(&head, kept)).await;
+        let head = self.path(grain);
+        let listed = blocking(move || scan::left_out(&head)).await;
         listed.map_err(DatasetError::of("list the files of", DatasetId::Grain(grain)))
     }
 

@@ -16,7 +16,7 @@ use super::folder::{Folder, Meta, SnapshotRecord};
 use super::index::{Index, IndexedStat};
 use super::manifest::SnapshotManifest;
 use super::pack::PackWriter;
-use super::scan::{self, KeptAttributes};
+use super::scan;
 use super::tree::{self, DirTree};
 use crate::datasets::Written;
 
@@ -89,12 +89,11 @@ pub(super) fn create_snapshot(
     meta: &mut Meta,
     name: &SnapshotName,
     now: Timestamp,
-    kept: KeptAttributes,
 ) -> Result<Snapshot> {
     let base = folder.scan_base(meta)?;
     let packs = folder.packs()?;
     let mut writer = None;
-    let scanned = scan::scan(&folder.head(), &base, kept, |hash, piece| {
+    let scanned = scan::scan(&folder.head(), &base, |hash, piece| {
         if packs.length(&hash).is_some() {
             return Ok(());
         }
@@ -128,9 +127,9 @@ pub(super) fn add_snapshot(
 }
 
 /// Measures what was written to the head since the newest snapshot.
-pub(super) fn written(folder: &Folder, meta: &Meta, kept: KeptAttributes) -> Result<Written> {
+pub(super) fn written(folder: &Folder, meta: &Meta) -> Result<Written> {
     let base = folder.scan_base(meta)?;
-    let compared = scan::compare(&folder.head(), &base, kept)?;
+    let compared = scan::compare(&folder.head(), &base)?;
     if let (Some(index), Some(newest)) = (compared.index, meta.newest()) {
         index.save(&folder.index_path(), newest)?;
     }

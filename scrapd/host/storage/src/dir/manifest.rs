@@ -292,10 +292,7 @@ mod tests {
             ("e", ManifestEntryKind::Socket),
         ]);
         let plain = encode_line(&RelPath::ROOT, &valid.entries[&RelPath::ROOT]).unwrap();
-        assert!(
-            !plain.contains("extended"),
-            "nodes of the first version could not read it: {plain}"
-        );
+        assert!(!plain.contains("extended"), "checksums of stored manifests would change: {plain}");
         let note = [("user.note".to_owned(), "a%00".to_owned())].into();
         valid.entries.get_mut(&RelPath::ROOT).unwrap().extended = note;
         let bytes = valid.encode().unwrap();

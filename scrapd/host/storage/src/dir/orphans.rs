@@ -103,10 +103,9 @@ impl DirBackend {
             let written = self.written(request.dataset())?.bytes.0 > 0;
             return if written { Err(Cause::changed_since(meta.newest())) } else { Ok(id) };
         }
-        let kept = self.kept_attributes();
         match (meta.role, meta.line.last().cloned()) {
             (StoredRole::Owner, _) => {
-                head::create_snapshot(&folder, &mut meta, &request.name, request.now, kept)?;
+                head::create_snapshot(&folder, &mut meta, &request.name, request.now)?;
             }
             (StoredRole::Standby | StoredRole::Orphan | StoredRole::Template, Some(row)) => {
                 let mut manifest: SnapshotManifest = folder.manifest(&row)?;
@@ -119,7 +118,7 @@ impl DirBackend {
             }
             (StoredRole::Standby | StoredRole::Orphan | StoredRole::Template, None) => {
                 files::make_dir(&folder.head(), 0o755)?;
-                head::create_snapshot(&folder, &mut meta, &request.name, request.now, kept)?;
+                head::create_snapshot(&folder, &mut meta, &request.name, request.now)?;
             }
         }
         Ok(id)

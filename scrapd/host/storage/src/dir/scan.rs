@@ -59,18 +59,12 @@ enum EntryComparison {
 #[derive(Clone, Copy)]
 pub(super) struct KeptAttributes {
     owners: bool,
-    extended: bool,
 }
 
 impl KeptAttributes {
-    /// Returns the attributes that this user can restore. Without `extended`, snapshots contain neither extended
-    /// attributes nor fifos and sockets, because nodes of version 0.1.0 cannot read them.
-    pub(super) fn for_current_user(extended: bool) -> Self {
-        Self { owners: attributes::is_root(), extended }
-    }
-
-    pub(super) fn is_extended(self) -> bool {
-        self.extended
+    /// Returns the attributes that this user can restore.
+    fn for_current_user() -> Self {
+        Self { owners: attributes::is_root() }
     }
 
     /// Reads the extended attributes of an entry, as far as snapshots contain them.
@@ -79,10 +73,7 @@ impl KeptAttributes {
         folder: &OwnedFd,
         name: &[u8],
     ) -> rustix::io::Result<ExtendedAttributes> {
-        match self.extended {
-            true => attributes::read(folder, name, self.owners),
-            false => Ok(ExtendedAttributes::new()),
-        }
+        attributes::read(folder, name, self.owners)
     }
 
     fn attributes(self, entry: &ManifestEntry, found: &TreeEntry) -> bool {
@@ -165,9 +156,9 @@ fn file_time() -> i64 {
 pub(super) fn scan(
     head: &Path,
     base: &ScanBase,
-    kept: KeptAttributes,
     mut store: impl FnMut(Hash, &[u8]) -> Result<()>,
 ) -> Result<ScannedHead> {
+    let kept = KeptAttributes::for_current_user();
     let began = file_time();
     let mut tree = DirTree::open(head)?;
     let found = tree.walk(kept)?;
@@ -263,7 +254,8 @@ fn remove_dangling_entries(entries: &mut BTreeMap<RelPath, ManifestEntry>) {
 }
 
 /// Describes what snapshots of a head do not contain.
-pub(super) fn left_out(head: &Path, kept: KeptAttributes) -> Result<Vec<String>> {
+pub(super) fn left_out(head: &Path) -> Result<Vec<String>> {
+    let kept = KeptAttributes::for_current_user();
     let mut tree = DirTree::open(head)?;
     let found = tree.walk(kept)?;
     tree.left_out.sort();
@@ -282,7 +274,8 @@ pub(super) fn left_out(head: &Path, kept: KeptAttributes) -> Result<Vec<String>>
 }
 
 /// Compares the head with the newest snapshot. Reads only files whose stat does not show whether they changed.
-pub(super) fn compare(head: &Path, base: &ScanBase, kept: KeptAttributes) -> Result<ScanResult> {
+pub(super) fn compare(head: &Path, base: &ScanBase) -> Result<ScanResult> {
+    let kept = KeptAttributes::for_current_user();
     let began = file_time();
     let mut tree = DirTree::open(head)?;
     let found = tree.walk(kept)?;

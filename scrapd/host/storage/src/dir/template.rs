@@ -31,10 +31,7 @@ impl DirBackend {
         let sealed = meta.line.last().map(|row| row.snapshot.clone());
         let snapshot = match sealed {
             Some(snapshot) => snapshot,
-            None => {
-                let kept = self.kept_attributes();
-                head::create_snapshot(&folder, &mut meta, &template_name(), now, kept)?
-            }
+            None => head::create_snapshot(&folder, &mut meta, &template_name(), now)?,
         };
         self.discard(&folder.head())?;
         Ok(snapshot)

@@ -234,26 +234,13 @@ async fn receive_rejects_announced_sizes_that_are_too_large() {
 }
 
 #[tokio::test]
-async fn snapshots_for_the_first_version_contain_no_special_files() {
+async fn fifo_is_not_left_out() {
     use rustix::fs::{CWD, FileType, Mode, mknodat};
     let (_root, pool) = pool().await;
     pool.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();
     let pipe = pool.path(WEB).join("pipe");
     mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-    let folder = pool.inner.folder(ID);
-    for (seq, extended, left_out) in
-        [(1, false, vec!["the special file `pipe`".to_owned()]), (2, true, Vec::new())]
-    {
-        pool.set_extended(extended);
-        assert_eq!(pool.left_out(WEB).await.unwrap(), left_out);
-        assert!(pool.written(ID).await.unwrap().bytes.0 > 0 || !extended, "{seq}");
-        pool.snapshot(WEB, &name(seq, Purpose::Replication), Timestamp(1)).await.unwrap();
-        let meta = folder.existing_meta().unwrap();
-        let manifest = folder.manifest(meta.line.last().unwrap()).unwrap();
-        let has_pipe = manifest.entries.keys().any(|path| path.to_string() == "pipe");
-        assert_eq!(has_pipe, extended, "{seq}");
-        assert_eq!(pool.written(ID).await.unwrap().bytes.0, 0, "{seq}");
-    }
+    assert_eq!(pool.left_out(WEB).await.unwrap(), [""; 0]);
 }
 
 #[tokio::test]
@@ -261,7 +248,6 @@ async fn snapshots_for_the_first_version_contain_no_special_files() {
 async fn new_head_has_the_whiteouts_of_the_snapshot() {
     use rustix::fs::{CWD, FileType, Mode, mknodat};
     let (_root, pool) = pool().await;
-    pool.set_extended(true);
     pool.create(WEB, Epoch(1), DatasetOptions::default()).await.unwrap();
     let [first, second] = ["first", "second"].map(|name| pool.path(WEB).join(name));
     mknodat(CWD, &first, FileType::CharacterDevice, Mode::empty(), 0).unwrap();

@@ -183,18 +183,12 @@ impl DirTree {
                 Err(error) if is_gone(error) || error == Errno::INVAL => return Ok(None),
                 Err(error) => return Err(self.failed("read", rel)(error)),
             },
-            FileType::Fifo if kept.is_extended() => TreeEntryKind::Fifo,
-            FileType::Socket if kept.is_extended() => TreeEntryKind::Socket,
-            FileType::CharacterDevice
-                if kept.is_extended() && stat.st_rdev == 0 && stat.st_mode & 0o7777 == 0 =>
-            {
+            FileType::Fifo => TreeEntryKind::Fifo,
+            FileType::Socket => TreeEntryKind::Socket,
+            FileType::CharacterDevice if stat.st_rdev == 0 && stat.st_mode & 0o7777 == 0 => {
                 TreeEntryKind::Socket
             }
-            FileType::Fifo
-            | FileType::Socket
-            | FileType::CharacterDevice
-            | FileType::BlockDevice
-            | FileType::Unknown => {
+            FileType::CharacterDevice | FileType::BlockDevice | FileType::Unknown => {
                 self.left_out.push(rel.clone());
                 return Ok(None);
             }

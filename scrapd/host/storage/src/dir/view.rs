@@ -112,7 +112,7 @@ impl DirBackend {
         let mut new = if folder.head().exists() {
             // Hashes the files whose stat differs, and stores nothing.
             let base = folder.scan_base(&meta)?;
-            scan::scan(&folder.head(), &base, self.kept_attributes(), |_, _| Ok(()))?.entries
+            scan::scan(&folder.head(), &base, |_, _| Ok(()))?.entries
         } else {
             let newest = meta.line.last().map(|row| folder.manifest(row)).transpose()?;
             newest.map(|manifest| manifest.entries).unwrap_or_default()
