@@ -3,7 +3,6 @@
 use scrap_host_os::processes::SOCKSTAT;
 
 use super::spec::{CommandLine, JailSpec};
-use crate::secrets::INSIDE;
 
 /// Number of the devfs ruleset of all grains. The rulesets of FreeBSD for jails show `/dev/zfs`.
 pub(super) const RULESET: &str = "7227";
@@ -56,8 +55,6 @@ impl JailSpec {
         let mount = |inside, options: &[&str]| {
             (inside, words(&[&["mount", "-t"], options, &[&self.path(inside)]].concat()))
         };
-        let secrets =
-            self.secrets.iter().map(|from| mount(INSIDE, &["nullfs", "-o", "ro,nosuid", from]));
         let devices = [
             mount(DEV, &["devfs", "-o", &ruleset, "devfs"]),
             mount(DEV_FD, &["fdescfs", "fdescfs"]),
@@ -66,7 +63,7 @@ impl JailSpec {
             let options = if it.is_writable { "nosuid" } else { "ro,nosuid" };
             mount(it.target.as_str(), &["nullfs", "-o", options, &it.source])
         });
-        devices.into_iter().chain(secrets).chain(folders).collect()
+        devices.into_iter().chain(folders).collect()
     }
 
     /// Returns the commands that show the additional devices, and the folders above them, in this jail only.
@@ -135,17 +132,20 @@ mod tests {
 
     #[test]
     fn command_lines_match_the_golden_file() {
+        let mount = |source: &str, target: &str, is_writable| JailMount {
+            source: source.to_owned(),
+            target: target.to_owned(),
+            is_writable,
+        };
         let spec = JailSpec {
             name: "scrap-ab-01".to_owned(),
             root: "/scrap/01/rootfs".to_owned(),
             hostname: "mail".to_owned(),
             limits: JailLimits { memory_bytes: 512 << 20, cpu_millis: 1505, processes: 4096 },
-            secrets: Some("/var/run/scrap/secrets/01".to_owned()),
-            mounts: vec![JailMount {
-                source: "/tank/photos".to_owned(),
-                target: "/photos".to_owned(),
-                is_writable: true,
-            }],
+            mounts: vec![
+                mount("/var/run/scrap/secrets/01", "/run/secrets", false),
+                mount("/tank/photos", "/photos", true),
+            ],
             devices: vec!["usb/0.2.0".to_owned()],
             ..JailSpec::default()
         };

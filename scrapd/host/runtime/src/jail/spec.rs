@@ -33,8 +33,6 @@ pub(super) struct JailSpec {
     /// Paths below `/dev` that are visible in addition to those of every jail.
     #[serde(default)]
     pub(super) devices: Vec<String>,
-    /// Folder of the host with the secrets, if the jail was started by a version without `mounts`.
-    pub(super) secrets: Option<String>,
     /// Commands that give the jail its interface, and that take it back.
     pub(super) connect: Vec<CommandLine>,
     pub(super) disconnect: Vec<CommandLine>,

@@ -81,7 +81,6 @@ fn describe(name: String, start: &Start, system: &System) -> CauseResult<JailSpe
         },
         mounts: system.mounts.iter().map(mount).collect::<CauseResult<_>>()?,
         devices: present_devices(&system.devices),
-        secrets: None,
         connect: interface
             .map(|it| scrap_host_net::jail_connect_commands(it, &name))
             .unwrap_or_default(),

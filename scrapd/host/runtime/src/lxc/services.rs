@@ -206,12 +206,6 @@ impl Containers {
                 hint: "see `scrapctl services GRAIN` and `scrapctl logs GRAIN`".to_owned(),
             });
         }
-        if tool == Some(InitTool::Supervisor) && action != ServiceAction::Restart {
-            return Err(RuntimeCause::NotPossible {
-                what: "its supervisor does not accept the request",
-                hint: "if version 0.1.6 has started the grain, restart it once: scrapctl restart GRAIN",
-            });
-        }
         Err(RuntimeCause::NotReady {
             what: "the init of the grain reports an error".to_owned(),
             hint: "`scrapctl services GRAIN` shows its services, and their logs are in the grain"

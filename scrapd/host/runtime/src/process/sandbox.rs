@@ -186,8 +186,8 @@ impl Sandbox for Processes {
     }
 }
 
-/// Returns the error for new limits of a program that was started without cgroups, because its keeper is of version
-/// 0.1.0 or this machine could not limit programs. It may need more memory than its spec grants.
+/// Returns the error for new limits of a program that was started without cgroups, because this machine could not limit
+/// programs at that time. It may need more memory than its spec grants.
 fn started_without_cgroups() -> RuntimeCause {
     RuntimeCause::NotReady {
         what: "it was started without cgroups".to_owned(),

@@ -64,10 +64,10 @@ async fn running_program_without_limits_gets_them() {
     bench.runtime.stop(WEB, GRACE).await.unwrap();
 }
 
-/// Version 0.1.0 starts programs without cgroups. They may need more memory than their specs grant.
+/// Such a program may need more memory than its spec grants.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs cgroups"]
-async fn program_of_an_earlier_version_gets_no_limits_until_its_next_start() {
+async fn program_without_cgroups_gets_no_limits_until_its_next_start() {
     let bench = limited_bench().await;
     bench.runtime.start(bench.order(1)).await.unwrap();
     let (mut record, groups) = (bench.record(), cgroups(&bench));

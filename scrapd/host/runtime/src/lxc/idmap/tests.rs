@@ -276,9 +276,6 @@ fn marker_of_the_first_version_is_valid() {
         (&unfinished, TWIN, IDS_OF_TWIN, false),
     ] {
         assert_eq!(marker.is_complete(grain, ids), expected, "{marker:?} {grain} {ids:?}");
-        // The first version reads only the range.
-        let text = serde_json::to_string(marker).unwrap();
-        assert_eq!(serde_json::from_str::<IdRange>(&text).unwrap(), IDS);
     }
 }
 
