@@ -48,17 +48,6 @@ impl Config {
         Self::parse(&text).map_err(bad)
     }
 
-    /// Returns a warning with a hint if the settings are valid, but lose data.
-    #[must_use]
-    pub fn warning(&self) -> Option<&'static str> {
-        let loses_data =
-            self.host.datasets == DatasetsBackend::Mem && self.role != NodeRole::Witness;
-        loses_data.then_some(
-            "`datasets = \"mem\"` is for tests: this node loses all grains and copies when scrapd ends\n  \
-             hint: set `datasets = \"zfs\"` or `datasets = \"dir\"` under `[host]`",
-        )
-    }
-
     /// Reads and checks a configuration from a text.
     ///
     /// # Errors

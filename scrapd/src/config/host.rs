@@ -156,7 +156,7 @@ fn check_runtime(runtime: RuntimeBackend, has_uplink: bool, faults: &mut Faults<
     let may_emulate = IS_EMULATED && std::env::var_os(EMULATION).is_some();
     let native = &format!("set `runtime = \"{}\"`", system_runtime());
     match runtime {
-        RuntimeBackend::Process | RuntimeBackend::Mem if has_uplink => {
+        RuntimeBackend::Process if has_uplink => {
             let hint = &format!("remove `uplink`, or {native} under `[host]`");
             faults.add(
                 "/network/uplink",
@@ -173,10 +173,7 @@ fn check_runtime(runtime: RuntimeBackend, has_uplink: bool, faults: &mut Faults<
         RuntimeBackend::Lxc if !IS_LINUX => {
             faults.add("/host/runtime", "containers need Linux", native);
         }
-        RuntimeBackend::Process
-        | RuntimeBackend::Mem
-        | RuntimeBackend::Lxc
-        | RuntimeBackend::Jail => (),
+        RuntimeBackend::Process | RuntimeBackend::Lxc | RuntimeBackend::Jail => (),
     }
 }
 

@@ -32,12 +32,10 @@ fn accepted(text: &str) -> Config {
 }
 
 #[test]
-fn datasets_in_memory_get_a_warning_unless_the_node_is_a_witness() {
-    let in_memory = |role| format!("role = \"{role}\"\n{SMALLEST}\n[host]\ndatasets = \"mem\"\n");
-    assert!(accepted(&in_memory("data")).warning().unwrap().contains("loses all grains"));
-    assert!(accepted(&in_memory("storage")).warning().is_some());
-    assert_eq!(accepted(&in_memory("witness")).warning(), None);
-    assert_eq!(accepted(SMALLEST).warning(), None);
+fn test_doubles_cannot_be_selected() {
+    for key in ["datasets", "runtime"] {
+        assert!(Config::parse(&format!("{SMALLEST}[host]\n{key} = \"mem\"\n")).is_err(), "{key}");
+    }
 }
 
 #[test]

@@ -131,8 +131,6 @@ pub enum DatasetsBackend {
     Dir,
     /// ZFS.
     Zfs,
-    /// Memory, for tests.
-    Mem,
 }
 
 /// A runtime of grains.
@@ -146,8 +144,6 @@ pub enum RuntimeBackend {
     Lxc,
     /// Whole systems in FreeBSD jails.
     Jail,
-    /// Records only that a grain would run, for tests.
-    Mem,
 }
 
 /// Values that replace measured facts.

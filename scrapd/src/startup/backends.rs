@@ -1,5 +1,5 @@
 //! Opens the host backends that the configuration names, and reads once what is on this host, however long this takes.
-//! A witness uses the in-memory backends and never gets a grain.
+//! A witness has no storage and no runtime, and never gets a grain.
 //!
 //! If the storage is missing, exported or hangs, or if programs are missing, the daemon continues. To the cluster the
 //! node is unresponsive, and its grains start elsewhere when its lease has expired.
@@ -24,13 +24,13 @@ use scrap_host::os::disks::pool_file;
 use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::runtime::guard::{AnyGuard, Guard, GuardError, Settings};
 use scrap_host::runtime::jail::JailRuntime;
-use scrap_host::runtime::mem::MemRuntime;
+use scrap_host::runtime::off::NoRuntime;
 use scrap_host::runtime::process::{OpenError, ProcessRuntime};
 use scrap_host::runtime::secrets::SecretsDir;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{Cause, DatasetError, Datasets as _};
 use scrap_host::storage::dir::DirDatasets;
-use scrap_host::storage::mem::MemDatasets;
+use scrap_host::storage::off::NoDatasets;
 use scrap_host::storage::zfs::{EncryptedRoot, ZfsPools, ZfsSettings, imported_pools};
 use scrap_schema::node::NodeRole;
 use scrap_schema::timing::Timing;
@@ -328,8 +328,8 @@ async fn backends(config: &Config, timing: Timing, key: Option<&DiskKey>) -> any
     let secrets = SecretsDir::of(&config.run_dir);
     if config.role == NodeRole::Witness {
         // A witness only votes. It needs no storage, no containers and no keeper, regardless of `[host]`.
-        let datasets = AnyDatasets::Mem(MemDatasets::new(std::process::id().into()));
-        let (runtime, offer) = (AnyRuntime::Mem(MemRuntime::new()), Offer::default());
+        let datasets = AnyDatasets::Off(NoDatasets);
+        let (runtime, offer) = (AnyRuntime::Off(NoRuntime), Offer::default());
         let (net, guard) = (AnyNet::Off, AnyGuard::Off);
         return Ok(Host { secrets, offer, datasets, runtime, net, guard, backups, apps });
     }
@@ -356,7 +356,6 @@ async fn datasets(config: &Config, key: Option<&DiskKey>) -> anyhow::Result<AnyD
             let opened = ZfsPools::open(settings, &zfs.pools, key.map(DiskKey::for_datasets)).await;
             AnyDatasets::Zfs(opened.with_context(message)?)
         }
-        DatasetsBackend::Mem => AnyDatasets::Mem(MemDatasets::new(std::process::id().into())),
     })
 }
 
@@ -375,7 +374,6 @@ async fn runtime(config: &Config) -> anyhow::Result<AnyRuntime> {
         RuntimeBackend::Jail => {
             AnyRuntime::Jail(JailRuntime::open(run, logs, keeper(config)?).await?)
         }
-        RuntimeBackend::Mem => AnyRuntime::Mem(MemRuntime::new()),
     })
 }
 
@@ -385,10 +383,6 @@ fn keeper(config: &Config) -> anyhow::Result<PathBuf> {
 
 /// Opens the guard, which supervises everything that the runtime starts.
 async fn guard(config: &Config, timing: Timing) -> anyhow::Result<AnyGuard> {
-    match config.host.runtime {
-        RuntimeBackend::Mem => return Ok(AnyGuard::Off),
-        RuntimeBackend::Process | RuntimeBackend::Lxc | RuntimeBackend::Jail => (),
-    }
     let program = program(config.host.guard.as_ref(), "guard")?;
     let watchdog = config.host.watchdog.clone().map(|device| (device, timing.kill));
     let settings = Settings { run_dir: config.run_dir.clone(), program, watchdog };

@@ -314,7 +314,7 @@ impl Node {
             leader: leader::LeaderState::default(),
             agent: scrapd::local::agent_state::handle::Handle::default(),
             host: Arc::new(memory_host(&root.join(number.to_string()), number)),
-            runtime: scrapd::config::RuntimeBackend::Mem,
+            runtime: scrapd::config::RuntimeBackend::Process,
             peers,
             fence: Default::default(),
             audit_buffer: Default::default(),
@@ -348,7 +348,7 @@ impl Node {
     pub(crate) fn datasets(&self) -> &MemDatasets {
         match &self.daemon.host.datasets {
             AnyDatasets::Mem(datasets) => datasets,
-            AnyDatasets::Dir(_) | AnyDatasets::Zfs(_) => {
+            AnyDatasets::Dir(_) | AnyDatasets::Zfs(_) | AnyDatasets::Off(_) => {
                 panic!("the lab uses only the in-memory datasets")
             }
         }

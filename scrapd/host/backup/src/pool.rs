@@ -35,12 +35,8 @@ pub(super) struct PoolTarget {
 }
 
 fn zfs_backend(datasets: &AnyDatasets) -> Result<&ZfsDatasets> {
-    match datasets {
-        AnyDatasets::Zfs(pools) => Ok(pools.main()),
-        AnyDatasets::Dir(_) | AnyDatasets::Mem(_) => Err(TargetErrorKind::Other.error(
-            "this node does not store its grains on ZFS, so it can only use restic targets",
-        )),
-    }
+    let why = "this node does not store its grains on ZFS, so it can only use restic targets";
+    Ok(datasets.pools().ok_or_else(|| TargetErrorKind::Other.error(why))?.main())
 }
 
 /// Returns the word that names the bookmarks of a ZFS target, or of one of its removable disks.

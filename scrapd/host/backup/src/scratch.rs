@@ -41,7 +41,7 @@ impl Scratch {
                 created.map_err(TargetError::local("cannot create a temporary folder"))?;
                 Ok(Self { path, storage: Some(Storage::Folder) })
             }
-            AnyDatasets::Mem(_) => Err(TargetErrorKind::Other.error("this node has no storage")),
+            _ => Err(TargetErrorKind::Other.error("this node has no storage")),
         }
     }
 

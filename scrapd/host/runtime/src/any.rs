@@ -21,7 +21,9 @@ use crate::jail::JailRuntime;
 use crate::keepers::OpenError;
 #[cfg(target_os = "linux")]
 use crate::lxc::LxcRuntime;
+#[cfg(feature = "testing")]
 use crate::mem::MemRuntime;
+use crate::off::NoRuntime;
 use crate::process::ProcessRuntime;
 use crate::{
     Device, Exec, ExecChild, Listener, Listing, LogChunk, Runtime, RuntimeCause, RuntimeError,
@@ -38,7 +40,10 @@ pub enum AnyRuntime {
     Lxc(LxcRuntime),
     /// As jails.
     Jail(JailRuntime),
-    /// In memory.
+    /// Not at all, for a witness.
+    Off(NoRuntime),
+    /// In memory, for tests.
+    #[cfg(feature = "testing")]
     Mem(MemRuntime),
 }
 
@@ -61,12 +66,23 @@ impl AnyRuntime {
         }
     }
 
+    /// Returns whether grains run in Linux containers.
+    #[must_use]
+    pub fn has_containers(&self) -> bool {
+        cfg_select! {
+            target_os = "linux" => matches!(self, Self::Lxc(_)),
+            _ => false,
+        }
+    }
+
     /// Returns why this runtime cannot start grains, as a predicate with a hint: `cannot start containers: …`. `None`:
     /// the machine has what it needs.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         match self {
-            Self::Process(_) | Self::Mem(_) => None,
+            Self::Process(_) | Self::Off(_) => None,
+            #[cfg(feature = "testing")]
+            Self::Mem(_) => None,
             #[cfg(target_os = "linux")]
             Self::Lxc(runtime) => runtime.problem(),
             Self::Jail(runtime) => runtime.problem(),
@@ -79,7 +95,9 @@ impl AnyRuntime {
         match (self, grain) {
             #[cfg(target_os = "linux")]
             (Self::Lxc(runtime), grain) => runtime.0.scratch_usage(grain),
-            (Self::Process(_) | Self::Jail(_) | Self::Mem(_), _) => None,
+            (Self::Process(_) | Self::Jail(_) | Self::Off(_), _) => None,
+            #[cfg(feature = "testing")]
+            (Self::Mem(_), _) => None,
         }
     }
 
@@ -88,7 +106,9 @@ impl AnyRuntime {
         match (self, grain) {
             #[cfg(target_os = "linux")]
             (Self::Lxc(runtime), grain) => runtime.0.tunnel_site(grain).await,
-            (Self::Process(_) | Self::Jail(_) | Self::Mem(_), _) => None,
+            (Self::Process(_) | Self::Jail(_) | Self::Off(_), _) => None,
+            #[cfg(feature = "testing")]
+            (Self::Mem(_), _) => None,
         }
     }
 
@@ -99,13 +119,15 @@ impl AnyRuntime {
             Self::Process(runtime) => runtime.limits_error(),
             #[cfg(target_os = "linux")]
             Self::Lxc(_) => None,
-            Self::Jail(_) | Self::Mem(_) => None,
+            Self::Jail(_) | Self::Off(_) => None,
+            #[cfg(feature = "testing")]
+            Self::Mem(_) => None,
         }
     }
 }
 
 impl Runtime for AnyRuntime {
-    pass_on! { AnyRuntime: [Process #[cfg(target_os = "linux")] Lxc Jail Mem];
+    pass_on! { AnyRuntime: [Process #[cfg(target_os = "linux")] Lxc Jail Off #[cfg(feature = "testing")] Mem];
         fn list(&self) -> Result<Listing, RuntimeCause>;
         fn start(&self, order: Start) -> crate::Result<()>;
         fn stop(&self, grain: GrainId, grace: Span) -> crate::Result<StopOutcome>;

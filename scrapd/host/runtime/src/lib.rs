@@ -38,8 +38,10 @@ mod keepers;
 pub mod log;
 #[cfg(target_os = "linux")]
 pub mod lxc;
+#[cfg(feature = "testing")]
 pub mod mem;
 mod mounts;
+pub mod off;
 pub mod process;
 mod sandbox;
 pub mod secrets;

@@ -35,7 +35,6 @@ use crate::{
     connect_from_here,
 };
 
-#[cfg(any(test, feature = "testing"))]
 mod test_access;
 
 type BootClock = Arc<dyn Fn() -> BootTime + Send + Sync>;

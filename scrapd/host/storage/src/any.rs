@@ -19,7 +19,9 @@ use crate::datasets::{
     OtherDatasets, PoolFacts, Space, Written,
 };
 use crate::dir::DirDatasets;
+#[cfg(feature = "testing")]
 use crate::mem::MemDatasets;
+use crate::off::NoDatasets;
 use crate::zfs::ZfsPools;
 
 /// A dataset backend.
@@ -27,20 +29,20 @@ use crate::zfs::ZfsPools;
 pub enum AnyDatasets {
     /// In ordinary directories.
     Dir(DirDatasets),
-    /// In memory.
-    Mem(MemDatasets),
     /// In ZFS pools.
     Zfs(ZfsPools),
+    /// Nowhere, for a witness.
+    Off(NoDatasets),
+    /// In memory, for tests.
+    #[cfg(feature = "testing")]
+    Mem(MemDatasets),
 }
 
 impl AnyDatasets {
     /// Returns why containers cannot write to volumes in this storage, as a predicate for the node.
     #[must_use]
     pub fn lacks_idmap(&self) -> Option<String> {
-        match self {
-            Self::Zfs(pools) => pools.main().lacks_idmap(),
-            Self::Dir(_) | Self::Mem(_) => None,
-        }
+        self.pools()?.main().lacks_idmap()
     }
 
     /// Returns the pools, if the backend is ZFS.
@@ -48,7 +50,9 @@ impl AnyDatasets {
     pub fn pools(&self) -> Option<&ZfsPools> {
         match self {
             Self::Zfs(pools) => Some(pools),
-            Self::Dir(_) | Self::Mem(_) => None,
+            Self::Dir(_) | Self::Off(_) => None,
+            #[cfg(feature = "testing")]
+            Self::Mem(_) => None,
         }
     }
 
@@ -61,12 +65,14 @@ impl AnyDatasets {
         Ok(pool.map_or_else(|| self.clone(), |pool| Self::Zfs(pool.into())))
     }
 
-    /// Returns the name of the backend in the configuration. `None` if the data is in memory only.
+    /// Returns the name of the backend in the configuration. `None` if the configuration cannot select it.
     #[must_use]
     pub fn backend(&self) -> Option<&'static str> {
         match self {
             Self::Dir(_) => Some("dir"),
             Self::Zfs(_) => Some("zfs"),
+            Self::Off(_) => None,
+            #[cfg(feature = "testing")]
             Self::Mem(_) => None,
         }
     }
@@ -74,14 +80,16 @@ impl AnyDatasets {
 
 impl Datasets for AnyDatasets {
     fn path(&self, grain: GrainId) -> PathBuf {
-        whichever!(AnyDatasets [Dir Mem Zfs] self, backend => backend.path(grain))
+        whichever!(AnyDatasets [Dir Zfs Off #[cfg(feature = "testing")] Mem] self,
+            backend => backend.path(grain))
     }
 
     fn prepares_copies(&self) -> bool {
-        whichever!(AnyDatasets [Dir Mem Zfs] self, backend => backend.prepares_copies())
+        whichever!(AnyDatasets [Dir Zfs Off #[cfg(feature = "testing")] Mem] self,
+            backend => backend.prepares_copies())
     }
 
-    pass_on! { AnyDatasets: [Dir Mem Zfs];
+    pass_on! { AnyDatasets: [Dir Zfs Off #[cfg(feature = "testing")] Mem];
         fn list(&self) -> datasets::Result<Vec<Dataset>>;
         fn other_datasets(&self) -> datasets::Result<OtherDatasets>;
         fn get(&self, id: DatasetId) -> datasets::Result<Option<Dataset>>;

@@ -120,7 +120,7 @@ pub async fn exact_view(
 ) -> datasets::Result<PathBuf> {
     match datasets {
         AnyDatasets::Dir(dir) => dir.exact_view(id, guid).await,
-        AnyDatasets::Zfs(_) | AnyDatasets::Mem(_) => datasets.view(id, Some(guid)).await,
+        _ => datasets.view(id, Some(guid)).await,
     }
 }
 

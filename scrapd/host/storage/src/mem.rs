@@ -24,7 +24,6 @@ use crate::datasets::{
 
 mod stored;
 mod stream;
-#[cfg(any(test, feature = "testing"))]
 mod test_access;
 
 use stored::{MemPool, MemTree, StoredDataset, change_role, create_orphan, restore_orphan};
