@@ -44,7 +44,6 @@ use std::time::Duration;
 
 use scrap_decide::node::pace::listing_interval;
 use scrap_decide::node::{ActionLock, HostAction};
-use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::runtime::Runtime;
 use scrap_schema::time::BootTime;
@@ -140,7 +139,6 @@ pub async fn run(local: Arc<LocalNode>, scrub_every: Span, shutdown: Cancellatio
             measurement = Some(tasks.spawn(measure(local.clone())));
         }
         changes.mark_unchanged();
-        local.host.datasets.set_extended(local.consensus.read(Cluster::copies_extended_files));
         let (requests, others) = execute::split_snapshots(plan(&local, now, |_| true));
         // Before the actions start: the guard must not consider the lease expired while a grain starts under it.
         guard::send_deadline(&local, &mut sent_deadline);

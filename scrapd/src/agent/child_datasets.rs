@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use scrap_decide::facts::host_alerts::child_dataset_reports;
 use scrap_host::storage::datasets::{DatasetError, DatasetOptions, Datasets as _};
 use scrap_schema::command::Command;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{Epoch, GrainId};
 use scrap_schema::node::ChildDatasets;
 use tracing::warn;
@@ -21,13 +20,12 @@ pub(super) async fn adopt(
     dataset: &str,
     options: DatasetOptions,
 ) -> Result<(), BoxError> {
-    let (above, takes_children) = local.consensus.read(|cluster| {
-        let above = cluster.grains.get(&grain).and_then(|it| cluster.adopted_above(it));
-        (above.map(|it| it.id), above.is_none() && cluster.all_run(Feature::ChildVolumes.since()))
+    let above = local.consensus.read(|cluster| {
+        cluster.grains.get(&grain).and_then(|it| cluster.adopted_above(it)).map(|it| it.id)
     });
-    let children = match takes_children {
-        true => local.host.datasets.adoptable_children(grain, dataset).await?,
-        false => Vec::new(),
+    let children = match above {
+        None => local.host.datasets.adoptable_children(grain, dataset).await?,
+        Some(_) => Vec::new(),
     };
     if !children.is_empty() {
         let committed =

@@ -31,8 +31,6 @@ use crate::peer::client::PeerError;
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// Pause after a failed registration.
 const RETRY: Duration = Duration::from_millis(300);
-/// Interval in which a node checks whether the replicated state contains all facts about it.
-const FACTS_CHECK: Duration = Duration::from_secs(30);
 /// Interval in which a node with a leader checks whether it still has one.
 const REMOVAL_CHECK: Duration = Duration::from_secs(1);
 
@@ -72,36 +70,9 @@ impl LastReport {
 pub async fn renewals(renewer: Renewer, shutdown: CancellationToken) {
     tokio::select! {
         () = renew_until_shutdown(&renewer, &shutdown) => (),
-        () = complete_facts(&renewer) => (),
         () = exit_when_removed(&renewer.local) => {
             warn!("this node was removed from the cluster: shutting down");
             end_removed_node(&renewer, &shutdown).await;
-        }
-    }
-}
-
-/// Reports the facts about this machine again after the last member was updated that could not store all of them. Never
-/// returns.
-async fn complete_facts(renewer: &Renewer) {
-    let (local, facts) = (&*renewer.local, &renewer.facts);
-    loop {
-        tokio::time::sleep(FACTS_CHECK).await;
-        let Some(boot) = local.agent.with(|state| state.boot) else { continue };
-        if !local.consensus.read(|cluster| cluster.lacks_facts(local.me, boot, facts)) {
-            continue;
-        }
-        let command = Command::RegisterNode {
-            node: local.me,
-            boot,
-            addresses: renewer.addresses.clone(),
-            facts: facts.clone(),
-            seal: None,
-            again: true,
-            // If the node is not registered any more, this refuses the command. It must not register this start again.
-            seen: Some(0),
-        };
-        if let Err(error) = local.consensus.propose_own(command).await {
-            tracing::debug!(%error, "cannot report the facts about this machine");
         }
     }
 }

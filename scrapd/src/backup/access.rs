@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use scrap_decide::apply::proposal_policy::require_versions;
 use scrap_decide::state::cluster::{Cluster, Task};
 use scrap_host::backup::{Target, TargetAccess, TargetError, TargetErrorKind, TargetSecrets};
 use scrap_host::storage::any::AnyDatasets;
@@ -214,10 +213,8 @@ impl OpenTarget {
         if let Some(((consensus, node), error)) = self.reporter.zip(self.damage.into_inner()) {
             let (target, disk) = (self.name, self.disk);
             let report: Command = BackupCommand::ReportDamage { target, node, disk, error }.into();
-            if consensus.read(|cluster| require_versions(cluster, &report)).is_ok() {
-                // If this fails, a later verification finds the damage.
-                drop(consensus.propose_own(report).await);
-            }
+            // If this fails, a later verification finds the damage.
+            drop(consensus.propose_own(report).await);
         }
         result.and_then(|value| closed.map(|()| value))
     }

@@ -10,7 +10,6 @@ use scrap_host::os::clock;
 use scrap_host::storage::datasets::{DatasetId, Datasets as _};
 use scrap_schema::backup::{Backup, BackupError};
 use scrap_schema::command::{CatalogChanges, JobResult};
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{ClusterId, GrainId, Name};
 use scrap_schema::spec::BackupPolicy;
 use tokio_util::sync::CancellationToken;
@@ -73,12 +72,10 @@ async fn maintain_open(local: &LocalNode, open: &OpenTarget) -> Result<JobResult
     Ok(JobResult::Maintained { changes, error: saved.and(pruned).err(), on_own_disk })
 }
 
-/// Returns whether the target is a directory on a disk of this node, and all nodes can record this.
+/// Returns whether the target is a directory on a disk of this node.
 async fn is_on_own_disk(local: &LocalNode, open: &OpenTarget) -> bool {
     let location = open.spec.location();
-    location.starts_with('/')
-        && local.consensus.read(|cluster| cluster.all_run(Feature::OwnDisks.since()))
-        && local.host.backups.is_on_own_disk(&location).await
+    location.starts_with('/') && local.host.backups.is_on_own_disk(&location).await
 }
 
 fn in_step(step: &str, error: BackupError) -> BackupError {

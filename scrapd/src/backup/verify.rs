@@ -6,7 +6,6 @@ use std::time::Duration;
 use scrap_host::backup::TargetErrorKind;
 use scrap_schema::backup::BackupError;
 use scrap_schema::command::JobResult;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::Name;
 use tokio_util::sync::CancellationToken;
 
@@ -28,8 +27,7 @@ pub(super) async fn verify(
     // A scrub takes hours, so it is interrupted for users who read files, and then continues.
     while !cancel.is_cancelled() {
         let open = OpenTarget::open(local, name, false).await?;
-        let tests_server = open.spec.relies_on_append_only()
-            && local.consensus.read(|cluster| cluster.all_run(Feature::ProtectedTargets.since()));
+        let tests_server = open.spec.relies_on_append_only();
         let find_damage = || async {
             match open.target.verify(part, !open.spec.read_only).await {
                 Ok(()) => Ok((None, tests_server && open.target.permits_deletion().await?)),

@@ -19,7 +19,6 @@ use scrap_host::os::devices::SOUND;
 use scrap_host::runtime::{Device, Mount, Runtime as _, SharedOwners};
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_schema::command::Command;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name};
 use scrap_schema::node::{DeviceKind, NodeDevice, NodeOffer};
 use scrap_schema::spec::app::{App, Service};
@@ -280,12 +279,8 @@ async fn update_grains(
 async fn report(local: &LocalNode, offer: NodeOffer) {
     let changed = local.consensus.read(|cluster| {
         let node = cluster.nodes.get(&local.me).filter(|it| it.liveness.is_online())?;
-        let offer = match cluster.all_run(Feature::Tunnels.since()) {
-            true => NodeOffer { lan: offer.lan.or(&node.offer.lan), ..offer },
-            false => offer.without_network(),
-        };
-        let is_new = node.offer != offer && cluster.all_run(Feature::Devices.since());
-        is_new.then_some(Command::OfferChanged { node: local.me, offer })
+        let offer = NodeOffer { lan: offer.lan.or(&node.offer.lan), ..offer };
+        (node.offer != offer).then_some(Command::OfferChanged { node: local.me, offer })
     });
     if let Some(command) = changed
         && let Err(error) = local.commit(command).await

@@ -143,7 +143,7 @@ impl PeerClient {
     /// Returns the snapshots of a grain on another node, oldest first, whatever the role of the data there is.
     ///
     /// # Errors
-    /// Returns an error if the node cannot be reached, or if its version does not support this.
+    /// Returns an error if the node cannot be reached.
     pub async fn snapshots(&self, node: NodeId, grain: GrainId) -> PeerResult<Vec<SnapshotReport>> {
         self.query(node, "a snapshot query", &format!("/peer/snapshots/{grain}")).await
     }
@@ -171,18 +171,15 @@ impl PeerClient {
     }
 
     /// Returns the features of another node's pool. Queries them once for each run of its daemon, and again after
-    /// [`Self::forget_pool_features`]. They are unknown if the node does not answer, or if its version is too old.
+    /// [`Self::forget_pool_features`]. They are unknown if the node does not answer.
     pub async fn pool_features(&self, node: NodeId) -> PoolFeatures {
         let boot = self.consensus.read(|cluster| cluster.nodes.get(&node)?.boot);
         let cache = || lock(&self.features);
         if let Some((_, features)) = cache().get(&node).filter(|(of, _)| *of == boot) {
             return features.clone();
         }
-        let features = match self.query(node, "a pool query", "/peer/pool-features").await {
-            Ok(features) => features,
-            Err(PeerError::Refused { .. }) => None,
-            Err(_) => return None,
-        };
+        let features: PoolFeatures =
+            self.query(node, "a pool query", "/peer/pool-features").await.ok()?;
         cache().insert(node, (boot, features.clone()));
         features
     }
@@ -204,7 +201,7 @@ impl PeerClient {
     /// Returns a description of what snapshots of a grain on another node do not contain.
     ///
     /// # Errors
-    /// Returns an error if the node cannot be reached, or if its version does not support this.
+    /// Returns an error if the node cannot be reached.
     pub async fn left_out(&self, node: NodeId, grain: GrainId) -> PeerResult<Vec<String>> {
         self.query(node, "a list of files", &format!("/peer/left-out/{grain}")).await
     }
@@ -279,7 +276,7 @@ impl PeerClient {
     /// Requests the recovery slot for the disk key of this node. Returns `None` if the other node lacks the CA key.
     ///
     /// # Errors
-    /// Returns an error if the node cannot be reached, or its version has no encryption.
+    /// Returns an error if the node cannot be reached.
     pub async fn recovery_slot(
         &self,
         node: NodeId,
@@ -349,7 +346,7 @@ impl PeerClient {
     /// Lets another node remove its unused images as soon as it has applied this log index. Returns their size.
     ///
     /// # Errors
-    /// Returns an error if the node cannot be reached, or if its version does not support this.
+    /// Returns an error if the node cannot be reached.
     pub async fn prune_images(&self, node: NodeId, applied: u64) -> PeerResult<Bytes> {
         let request = self.http.post(self.url(node, &format!("/peer/prune-images/{applied}"))?);
         self.parse_answer(node, "a removal of images", request.timeout(ASK)).await
@@ -359,8 +356,7 @@ impl PeerClient {
     /// The body of the response consists of lines, each with its epoch and time.
     ///
     /// # Errors
-    /// Returns an error if the node cannot be reached, does not consider this node the owner, or has a version that
-    /// does not support this.
+    /// Returns an error if the node cannot be reached, or does not consider this node the owner.
     pub async fn log(
         &self,
         node: NodeId,

@@ -46,7 +46,7 @@ pub type DecryptedSecrets = BTreeMap<Name, Vec<u8>>;
 /// The header that contains the offer as JSON.
 pub const HEADER_OFFER: &str = "x-scrap-offer";
 
-/// The header that contains the id of a stream. The calling node chooses it. Versions before 0.1.6 do not.
+/// The header that contains the id of a stream. The calling node chooses it.
 pub const HEADER_STREAM: &str = "x-scrap-stream";
 
 /// The query of a request for a template that no grain of the calling node needs yet.

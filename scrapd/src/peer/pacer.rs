@@ -2,8 +2,7 @@
 //! the batches.
 //!
 //! The sender learns of their arrival with a query on another connection, which the receiver answers when it has read
-//! the batch. So the stream itself is the same for all versions. An older receiver rejects the query at once. This also
-//! serves as an acknowledgement, because the query has passed the same queue as the batch.
+//! the batch.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-use super::client::{PeerClient, PeerError};
+use super::client::PeerClient;
 use super::link::Batch;
 use super::traffic::{Direction, StreamId};
 
@@ -101,14 +100,12 @@ impl Pacer {
         let _ = self.put(Err(error)).await;
     }
 
-    /// Returns the bytes per second that this stream can expect, if the receiver accepts compressed frames and the
-    /// stream waits for the link or for a limit.
+    /// Returns the bytes per second that this stream can expect, if it waits for the link or for a limit.
     #[must_use]
     pub fn rate_for_compression(&self) -> Option<usize> {
         let traffic = self.peers.traffic();
         let peer = traffic.with_peer(self.node, |peer| *peer);
-        let rates = peer.link.slow_rate().into_iter().chain(traffic.lowest_rate(self.node));
-        rates.min().filter(|_| peer.acknowledges && traffic.decompresses(self.node))
+        peer.link.slow_rate().into_iter().chain(traffic.lowest_rate(self.node)).min()
     }
 
     /// Records bytes that compression has saved.
@@ -166,7 +163,7 @@ impl Pacer {
 
     async fn measure_round_trip(&self) -> io::Result<()> {
         let began = Instant::now();
-        if is_answer(&self.wait(self.peers.received(self.node, self.id, 0)).await?) {
+        if self.wait(self.peers.received(self.node, self.id, 0)).await?.is_ok() {
             let (traffic, now) = (self.peers.traffic(), Instant::now());
             traffic.with_peer(self.node, |peer| peer.link.record_round_trip(now - began, now));
         }
@@ -177,18 +174,17 @@ impl Pacer {
     fn query(&mut self, batch: Batch) {
         let (peers, node, id, sent) = (self.peers.clone(), self.node, self.id, self.sent);
         self.unacknowledged.push_back(tokio::spawn(async move {
-            let answer = peers.received(node, id, sent).await;
+            let has_arrived = peers.received(node, id, sent).await.is_ok();
             let answered = Instant::now();
             let pause = peers.traffic().with_peer(node, |peer| {
-                peer.acknowledges = answer.is_ok();
-                is_answer(&answer).then(|| peer.link.record_acknowledgement(batch, answered))
+                has_arrived.then(|| peer.link.record_acknowledgement(batch, answered))
             });
             // Without an answer, the stream continues slowly until its own connection fails.
             let pause = pause.unwrap_or(UNANSWERED);
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            is_answer(&answer).then_some((batch.bytes, answered))
+            has_arrived.then_some((batch.bytes, answered))
         }));
     }
 }
@@ -197,11 +193,6 @@ impl Drop for Pacer {
     fn drop(&mut self) {
         self.peers.traffic().add_sending(-1);
     }
-}
-
-/// Returns whether a query has reached the node and returned.
-fn is_answer(answer: &Result<(), PeerError>) -> bool {
-    matches!(answer, Ok(()) | Err(PeerError::Refused { .. }))
 }
 
 fn closed_error() -> io::Error {

@@ -8,11 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use scrap_decide::placement::zones::{RateScope, stream_rates};
-use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::sync::lock;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::NodeId;
-use scrap_schema::version::DaemonVersion;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -64,8 +61,6 @@ pub(super) enum Direction {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Peer {
     pub(super) link: Link,
-    /// Whether the node has acknowledged the last batch. Versions that do so also accept compressed frames.
-    pub(super) acknowledges: bool,
     /// Bytes that were sent, after compression.
     pub sent: u64,
     /// Bytes that compression has saved.
@@ -130,13 +125,6 @@ impl Traffic {
 
     fn rates(&self, node: NodeId) -> Vec<(RateScope, scrap_schema::unit::Bytes)> {
         self.consensus.read(|cluster| stream_rates(cluster, self.consensus.node(), node))
-    }
-
-    /// Returns whether the version of a node accepts compressed frames. It can have gone back to an earlier one since
-    /// its last acknowledgement.
-    pub(super) fn decompresses(&self, node: NodeId) -> bool {
-        let version = |it: &Cluster| DaemonVersion::parse(&it.nodes.get(&node)?.facts.version);
-        self.consensus.read(version) >= Some(Feature::StreamRates.since())
     }
 
     /// Returns the lowest limit of the operator for streams from and to a node, in bytes per second.

@@ -245,7 +245,7 @@ async fn nodes_are_cordoned_drained_and_removed() {
     let join = json!({
         "name": "n2", "role": "data", "labels": {"zone": "b"},
         "addresses": {"api": "127.0.0.1:1", "peer": "127.0.0.1:2"},
-        "facts": {"cpu": 4, "memory": "8GiB", "disk": "100GiB", "arch": "x86_64", "os": "linux", "templates": ["process"], "version": "0"},
+        "facts": {"cpu": 4, "memory": "8GiB", "disk": "100GiB", "arch": "x86_64", "os": "linux", "templates": ["process"], "version": env!("CARGO_PKG_VERSION")},
         "request": NodeKey::generate().unwrap().request().unwrap(),
     });
     let joined = lab.post("/v1/nodes", &join.to_string()).await.ok(201);

@@ -5,6 +5,7 @@ use axum::http::Request;
 use futures_util::future::join_all;
 use scrap_host::os::clock;
 use scrap_schema::unit::Span;
+use scrap_schema::version::DaemonVersion;
 use scrapd::trust::{Caller, NodeKey};
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -31,7 +32,7 @@ async fn join(lab: &Lab, token: &str, name: &str, role: &str, request: &str) -> 
     let body = json!({
         "name": name, "role": role, "labels": {},
         "addresses": {"api": "127.0.0.1:1", "peer": "127.0.0.1:2"},
-        "facts": {"cpu": 4, "memory": "8GiB", "disk": "100GiB", "arch": "x86_64", "os": "linux", "templates": ["process"], "version": "0"},
+        "facts": {"cpu": 4, "memory": "8GiB", "disk": "100GiB", "arch": "x86_64", "os": "linux", "templates": ["process"], "version": DaemonVersion::OLDEST_PEER.to_string()},
         "request": request,
     });
     let request = Request::builder().method("POST").uri("/v1/nodes").extension(Caller::Anonymous);

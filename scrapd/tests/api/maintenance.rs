@@ -10,14 +10,10 @@ const PATH: &str = "/v1/grains/web/maintenance";
 
 /// Registers the only node with the version of this daemon.
 pub(crate) async fn register(lab: &Lab) {
-    register_version(lab, env!("CARGO_PKG_VERSION")).await;
-}
-
-pub(crate) async fn register_version(lab: &Lab, version: &str) {
     let daemon = &lab.nodes[0].daemon;
     let (node, addresses) = (daemon.me, daemon.addresses.clone());
     let mut facts = daemon.consensus.read(|cluster| cluster.nodes[&node].facts.clone());
-    facts.version = version.to_owned();
+    facts.version = env!("CARGO_PKG_VERSION").to_owned();
     let (boot, seal, again, seen) = (BootId(lab.index()), None, false, None);
     lab.propose(Command::RegisterNode { node, boot, addresses, facts, seal, again, seen }).await;
 }
@@ -41,16 +37,4 @@ async fn maintenance_has_a_time_limit_and_can_be_ended() {
     assert!(notices.contains("grain web is in maintenance until"), "{cluster}");
     let ended = lab.post(PATH, r#"{"end":true}"#).await.ok(200).json();
     assert_eq!(ended["status"]["maintenance"], json!(null), "{ended}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn maintenance_needs_a_current_version_on_every_node() {
-    let lab = Lab::one().await;
-    lab.grain("web").await;
-    register_version(&lab, "0.1.0").await;
-    let index = lab.index();
-    let refused = lab.post(PATH, "{}").await.ok(409).json();
-    let hint = refused["hint"].as_str().unwrap();
-    assert!(hint.contains("upgrade scrapd on node n1"), "{refused}");
-    assert_eq!(lab.index(), index);
 }

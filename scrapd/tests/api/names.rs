@@ -3,16 +3,13 @@
 use serde_json::json;
 
 use super::lab::{JSON, Lab, manifest};
-use super::maintenance::{register, register_version};
+use super::maintenance::register;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renamed_grain_keeps_its_id_and_is_not_created_again() {
     let lab = Lab::one().await;
     let grain = lab.grain("web").await.to_string();
     let (path, body) = ("/v1/grains/web/rename", r#"{"name":"blog"}"#);
-    register_version(&lab, "0.1.0").await;
-    let refused = lab.post(path, body).await.ok(409).json();
-    assert!(refused["hint"].as_str().unwrap().contains("upgrade scrapd on node n1"), "{refused}");
     register(&lab).await;
     // A repeated request gets the same response, although no grain has the old name any more.
     for _ in 0..2 {

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use super::browser::{OWN, send, sign_in, user};
 use super::lab::Lab;
-use super::maintenance::register_version;
 
 const HOST: &str = "scrap.home.test";
 /// The flags of an authenticator: the user is present, is verified, the passkey has a backup, and a new one follows.
@@ -155,14 +154,4 @@ async fn passkey_works_when_its_synchronisation_begins_and_ends() {
     for flags in [PRESENT | VERIFIED | SYNCHRONISED, PRESENT | VERIFIED] {
         sign_in(&lab.nodes[0], key.sign(&challenge(&lab).await, HOST, flags)).await.unwrap();
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn link_works_without_devices_while_a_node_is_older() {
-    let lab = Lab::one().await;
-    register_version(&lab, "0.1.6").await;
-    let link = lab.post("/v1/session/links", r#"{"role": "admin"}"#).await.ok(201).json();
-    let body = json!({"code": link["code"], "device": "iPhone"});
-    let client = user(&lab.nodes[0], &sign_in(&lab.nodes[0], body).await.unwrap()).await;
-    assert_eq!((&client["mayAddPasskey"], &client["device"]), (&json!(false), &Value::Null));
 }

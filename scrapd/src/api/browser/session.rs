@@ -1,7 +1,7 @@
 //! `/v1/session`: signs a browser in and out, with a token, a one-time link or a passkey.
 
 use axum::Json;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::Response;
 use ring::rand::{SystemRandom, generate};
 use scrap_decide::state::cluster::Cluster;
@@ -10,7 +10,6 @@ use scrap_host::os::clock;
 use scrap_schema::access::{Device, Grant, Role};
 use scrap_schema::api::{LinkBody, LinkView, SessionBody, SessionUser, SessionView, is_login};
 use scrap_schema::command::Command;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::Name;
 use scrap_schema::problem::Code;
 use scrap_schema::unit::Span;
@@ -39,8 +38,8 @@ pub(crate) async fn view(api: Api, principal: Principal, head: Head) -> ApiResul
     head.query(&[])?;
     let session = api.read(|cluster| {
         let at_proxy = routes::dashboard_host(cluster).map(ToString::to_string);
-        let hosts = at_proxy.into_iter().chain(api.daemon.dashboard_name.clone());
-        let passkey_hosts: Vec<_> = hosts.filter(|_| has_devices(cluster)).collect();
+        let passkey_hosts: Vec<_> =
+            at_proxy.into_iter().chain(api.daemon.dashboard_name.clone()).collect();
         SessionView {
             user: user_of(cluster, principal),
             provider: api.daemon.login.is_some(),
@@ -56,10 +55,6 @@ fn url_of_dashboard(api: &Api, cluster: &Cluster) -> String {
     format!("https://{}{ROOT}", at_proxy.unwrap_or_else(|| api.daemon.browser_address()))
 }
 
-fn has_devices(cluster: &Cluster) -> bool {
-    cluster.all_run(Feature::Passkeys.since())
-}
-
 fn user_of(cluster: &Cluster, principal: Principal) -> Option<SessionUser> {
     let token = passkeys::registering_token(cluster, &principal);
     let has_passkey = token.is_some_and(|(name, own)| {
@@ -71,7 +66,7 @@ fn user_of(cluster: &Cluster, principal: Principal) -> Option<SessionUser> {
         name: principal.who,
         grains: principal.grains,
         device: token.and_then(|it| it.1.device.as_ref()).map(|it| it.name.clone()),
-        may_add_passkey: token.is_some() && has_devices(cluster),
+        may_add_passkey: token.is_some(),
         has_passkey,
     })
 }
@@ -83,12 +78,6 @@ fn user_of(cluster: &Cluster, principal: Principal) -> Option<SessionUser> {
 pub(crate) async fn sign_in(api: Api, mut request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let SessionBody { token, code, passkey, device } = request.json()?;
-    if !api.read(has_devices) {
-        // An older leader rejects the other fields.
-        let body = SessionBody { token: token.clone(), code: code.clone(), ..Default::default() };
-        request.body = serde_json::to_vec(&body).unwrap_or_default().into();
-        request.headers.remove(header::CONTENT_LENGTH);
-    }
     if token.is_none()
         && (code.is_some() || passkey.is_some())
         && let Some(response) = forward_to_leader(&api, &request).await?
@@ -111,8 +100,7 @@ pub(crate) async fn sign_in(api: Api, mut request: ApiRequest) -> ApiResult {
         }
     };
     let (name, lifetime) = (tokens::unique_name(LINK_PREFIX)?, grant.until.since(clock::wall()));
-    let device = api.read(has_devices).then_some(device);
-    let (_, created) = tokens::add_token(&api, &request, name, grant, device).await?;
+    let (_, created) = tokens::add_token(&api, &request, name, grant, Some(device)).await?;
     Ok(cookie::storing(&created.bearer, lifetime))
 }
 
@@ -173,11 +161,7 @@ pub(crate) async fn sign_out(api: Api, request: ApiRequest) -> ApiResult {
 
 async fn revoke(api: &Api, request: &ApiRequest, name: &Name) -> ApiResult<()> {
     if forward_to_leader(api, request).await?.is_none() {
-        let command = match (name.clone(), api.read(has_devices)) {
-            (name, true) => Command::SignOut { name },
-            (name, false) => Command::RevokeToken { name },
-        };
-        api.propose(request, command).await?;
+        api.propose(request, Command::SignOut { name: name.clone() }).await?;
     }
     Ok(())
 }

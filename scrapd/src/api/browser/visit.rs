@@ -10,7 +10,6 @@ use axum::response::Response;
 use scrap_decide::state::cluster::{Cluster, Stage};
 use scrap_host::os::clock;
 use scrap_schema::command::Command;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::Name;
 use scrap_schema::unit::Span;
 use tokio::sync::Semaphore;
@@ -57,7 +56,6 @@ fn record_use(api: &Api, name: &Name) {
     let is_due = api.read(|cluster| {
         let last = cluster.tokens.get(name).and_then(|token| token.last_use);
         last.is_none_or(|last| last + USE_INTERVAL < clock::wall())
-            && cluster.all_run(Feature::Passkeys.since())
     });
     let Some(permit) = is_due.then(|| RECORDING_USE.try_acquire().ok()).flatten() else { return };
     let consensus = api.daemon.consensus.clone();

@@ -160,7 +160,6 @@ pub(crate) async fn discard_orphans(
             Command::StartOperation { operation: fresh_operation(), work, definition: None };
         match api.try_propose(request, command).await? {
             Err(refusal @ Refusal::InUse { .. }) => return Err(refusal.into()),
-            // It stays in the list, for example because its node is gone and a node has an older version.
             Err(refusal) => tracing::debug!(%refusal, "an orphan of a purged grain stays"),
             Ok(_) => (),
         }

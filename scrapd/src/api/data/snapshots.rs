@@ -109,11 +109,6 @@ async fn of_owner(api: &Api, grain: &Grain) -> ApiResult<Vec<SnapshotReport>> {
 fn no_answer(api: &Api, owner: NodeId, error: &PeerError) -> ApiError {
     let node = api.read(|cluster| cluster.node_name(owner));
     match error {
-        // A node without this endpoint states no reason.
-        PeerError::Refused { why, .. } if why.is_empty() => {
-            let detail = format!("node {node} has an older version, which does not support this");
-            ApiError::new(Code::Unsupported, detail).hint("update `scrapd` on this node")
-        }
         PeerError::Refused { why, .. } => ApiError::unavailable(why.clone()),
         PeerError::Unreachable { .. } | PeerError::Removed(_) | PeerError::Unknown(_) => {
             let detail = format!("node {node}, which has the grain, does not answer");

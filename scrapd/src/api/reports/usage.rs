@@ -49,7 +49,7 @@ pub(crate) async fn of_grain(api: Api, Named(name): Named, request: ApiRequest) 
     Ok(Json(view).into_response())
 }
 
-/// Returns the part of another node, or `None` if it does not answer or has an older version.
+/// Returns the part of another node, or `None` if it does not answer.
 async fn ask(api: &Api, node: NodeId, request: &ApiRequest) -> Option<UsageView> {
     let asking = async {
         let response = proxy::to_node(api, node, request.to_request()).await.ok()?;

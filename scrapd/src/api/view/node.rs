@@ -6,7 +6,6 @@ use scrap_decide::explain::health::{
 use scrap_decide::placement::loads;
 use scrap_decide::state::cluster::{Grain, Node};
 use scrap_schema::api::{GrainUsage, MetadataView, NodeStatus, NodeView, VolumePoolView};
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{Name, NodeId};
 use scrap_schema::manifest::API_VERSION;
 use scrap_schema::node::VolumePool;
@@ -53,8 +52,7 @@ fn status(input: &ViewInput<'_>, node: &Node) -> NodeStatus {
         encryption: report.and_then(|report| report.encryption.clone()),
         network: report.map(|report| report.network.clone()).unwrap_or_default(),
         runtime: report.and_then(|report| report.runtime.clone()),
-        can_sync: input.cluster.all_run(Feature::Synchronous.since())
-            && report.is_some_and(|report| report.sync.is_none()),
+        can_sync: report.is_some_and(|report| report.sync.is_none()),
         reserved: GrainUsage {
             cpu: load.cpu,
             memory: load.memory,

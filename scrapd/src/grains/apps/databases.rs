@@ -9,7 +9,6 @@ use std::path::Path;
 use scrap_decide::state::cluster::Grain;
 use scrap_host::storage::datasets::Datasets as _;
 use scrap_host::storage::file_tree::FileTree;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::GrainId;
 use scrap_schema::spec::app::{
     CONVERT_FOR, MountKind, NEEDS_CONVERSION, PrivateValues, Service, ServiceMount, Version, escape,
@@ -123,7 +122,6 @@ pub(crate) async fn require_usable_data(
     new: &Version,
 ) -> Result<(), BoxError> {
     let Some(old) = Version::of(&grain.spec) else { return Ok(()) };
-    let all_convert = local.consensus.read(|cluster| cluster.all_run(Feature::MoveIn.since()));
     for (name, service, conflict) in conflicts(local, grain, &old, new).await? {
         let (grain_name, update) = (&grain.name, format!("scrapctl update {}", grain.name));
         let anyway = format!(
@@ -139,7 +137,7 @@ pub(crate) async fn require_usable_data(
             Conflict::Database(it) if it.is_downgrade() => {
                 format!("Write the tag of the newer version, or go back with `{update} --undo`")
             }
-            Conflict::Database(it) if it.can_convert && all_convert => {
+            Conflict::Database(it) if it.can_convert => {
                 if is_confirmed(grain, service) {
                     continue;
                 }

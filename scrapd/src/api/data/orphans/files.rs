@@ -8,8 +8,7 @@ use axum::http::{Method, header};
 use axum::response::{IntoResponse, Response};
 use scrap_decide::state::cluster::{Cluster, Orphan, OrphanKey};
 use scrap_host::storage::file_tree::{FileTree, Selection};
-use scrap_schema::api::{FolderView, MissingFiles, OrphanCopyBody, is_older};
-use scrap_schema::id::NodeId;
+use scrap_schema::api::{FolderView, MissingFiles, OrphanCopyBody};
 use scrap_schema::operation::Work;
 use scrap_schema::problem::Code;
 use scrap_schema::snapshot::Guid;
@@ -29,8 +28,6 @@ use crate::grains::orphans::{self, OrphanError};
 use crate::grains::snapshots::{self, Download, ReadError};
 use crate::logging::chain;
 
-/// The first version that has these endpoints.
-const SINCE: &str = "0.1.6";
 /// Separates the patterns of `exclude` in a query. No name contains it.
 const SEPARATOR: &str = "/";
 
@@ -53,7 +50,6 @@ impl Wanted {
         request: Request,
     ) -> RoutedResult<Self> {
         let path = query.path().to_owned();
-        require_upgrade(&api, find(&api, &id)?.key.node)?;
         let who = authorization::count_audited_action(&api, &request)?;
         let orphan = locate(&api, &id, request).await?;
         api.audit(&who, &format!("read files in orphan {id}"));
@@ -107,17 +103,6 @@ fn is_being_changed(cluster: &Cluster, key: OrphanKey) -> bool {
     let work = operation.and_then(|id| cluster.operations.get(&id)).map(|it| &it.work);
     matches!(work, Some(Work::Promote { .. }))
         || cluster.orphans.get(&key).is_none_or(|orphan| orphan.discard.is_some())
-}
-
-fn require_upgrade(api: &Api, node: NodeId) -> ApiResult<()> {
-    let is_old = |cluster: &Cluster| {
-        cluster.nodes.get(&node).is_some_and(|node| is_older(&node.facts.version, SINCE))
-    };
-    let Some(name) = api.read(|cluster| is_old(cluster).then(|| cluster.node_name(node))) else {
-        return Ok(());
-    };
-    let detail = format!("node {name} has a version that cannot copy the files of orphans");
-    Err(ApiError::new(Code::Unsupported, detail).hint(format!("upgrade it to {SINCE} or later")))
 }
 
 /// Lists a directory in an orphan.
@@ -199,13 +184,11 @@ pub(crate) async fn copy(
             .into());
     }
     let grain = find(&api, &id)?.key.grain;
-    let Some(owner) = api.read(|cluster| cluster.grains.get(&grain).map(|grain| grain.owner))
-    else {
+    if !api.read(|cluster| cluster.grains.contains_key(&grain)) {
         return Err(ApiError::new(Code::NotFound, "the grain of this orphan was deleted")
             .hint(format!("copy its files to this machine: `scrapctl pull {id}:/ DIR`"))
             .into());
-    };
-    owner.map_or(Ok(()), |owner| require_upgrade(&api, owner))?;
+    }
     let (all, dry_run) = (all.to_string(), dry_run.to_string());
     let (path, exclude) = (path.unwrap_or_default(), exclude.join(SEPARATOR));
     let query = [("path", &*path), ("exclude", &exclude), ("all", &all), ("empty", &dry_run)];

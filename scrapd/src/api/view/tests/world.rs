@@ -56,7 +56,7 @@ pub(super) fn new_node(name: &str) -> NewNode {
         network: None,
         second_networks: BTreeSet::new(),
         mac: None,
-        version: "0".into(),
+        version: env!("CARGO_PKG_VERSION").into(),
     };
     let addresses = Addresses { api: format!("{name}:1"), peer: format!("{name}:2") };
     let (role, labels) = (NodeRole::Data, Labels::new());
@@ -160,6 +160,8 @@ impl Fixture {
         input.run(Command::SetStandbys { grain: WEB, epoch: Epoch(1), standbys });
         input.run(Command::DatasetCreated { grain: WEB, epoch: Epoch(1) });
         input.run(Command::GrainLeaseEnabled { grain: WEB, epoch: Epoch(1), seen: None });
+        // Both copies are in step.
+        input.cluster.grains.get_mut(&WEB).unwrap().pinned_copy_bases.clear();
         input.run(Command::GrainStarted {
             grain: WEB,
             epoch: Epoch(1),

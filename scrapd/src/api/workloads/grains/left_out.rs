@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use scrap_decide::state::cluster::{Cluster, Grain};
+use scrap_decide::state::cluster::Grain;
 use scrap_host::storage::datasets::Datasets as _;
 
 use crate::api::request::state::Api;
@@ -12,10 +12,9 @@ use crate::logging::chain;
 const LIMIT: Duration = Duration::from_secs(3);
 
 impl Api {
-    /// Describes what snapshots of a grain do not contain. `None`: its node does not answer, or a node has a version
-    /// that copies less.
+    /// Describes what snapshots of a grain do not contain. `None`: its node does not answer.
     pub(crate) async fn left_out(&self, grain: &Grain) -> Option<Vec<String>> {
-        let owner = grain.owner.filter(|_| self.read(Cluster::copies_extended_files))?;
+        let owner = grain.owner?;
         let (daemon, id) = (&self.daemon, grain.id);
         let listed = async {
             match owner == daemon.me {

@@ -4,19 +4,15 @@ use axum::Json;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use scrap_decide::state::cluster::Cluster;
-use scrap_decide::state::refusal::{IS_OUTDATED, Refusal};
 use scrap_host::runtime::{Runtime, ServiceAction, ServiceState};
 use scrap_schema::api::{ServiceView, ServicesView};
-use scrap_schema::feature::Feature;
 use scrap_schema::spec::app::{ALL_SERVICES, is_service_name};
 use scrap_schema::unit::Span;
-use scrap_schema::version::DaemonVersion;
 
 use crate::api::access::authorization;
-use crate::api::request::error::{ApiError, ApiResult, from_runtime};
+use crate::api::request::error::{ApiError, from_runtime};
 use crate::api::request::input::{Named, QueryParams};
-use crate::api::request::state::{Api, find_grain};
+use crate::api::request::state::Api;
 use crate::api::server::owner_proxy::{RoutedResult, route_to_program};
 
 /// Lists the services inside a grain, as its init system reports them.
@@ -59,9 +55,6 @@ pub(crate) async fn start(api: Api, Named(name): Named, request: Request) -> Rou
 
 async fn control(api: &Api, name: &str, request: Request, action: ServiceAction) -> RoutedResult {
     let query = QueryParams::of(request.uri(), &["service"])?;
-    if action != ServiceAction::Restart {
-        api.read(|cluster| require_current_owner(cluster, name))?;
-    }
     let (grain, name, request) = route_to_program(api, name, request).await?;
     let (runtime, service) = (&api.daemon.host.runtime, query.text("service").unwrap_or_default());
     let app = api.read(|cluster| cluster.grains.get(&grain)?.spec.app().cloned());
@@ -92,18 +85,6 @@ async fn control(api: &Api, name: &str, request: Request, action: ServiceAction)
 
 fn is_unit_name(name: &str) -> bool {
     name.splitn(2, '@').all(is_service_name)
-}
-
-/// Fails if the owner of a grain has a version without the endpoints that stop and start a service.
-fn require_current_owner(cluster: &Cluster, name: &str) -> ApiResult<()> {
-    let owner = find_grain(cluster, name).ok().and_then(|it| cluster.nodes.get(&it.owner?));
-    let needed = Feature::ServiceStop.since();
-    match owner.filter(|it| DaemonVersion::parse(&it.facts.version).is_some_and(|it| it < needed)) {
-        Some(node) => {
-            Err(Refusal::NodeUnfit { node: node.name.to_string(), why: IS_OUTDATED.into() }.into())
-        }
-        None => Ok(()),
-    }
 }
 
 fn service_view(ServiceState { name, activity, words, restarts }: ServiceState) -> ServiceView {

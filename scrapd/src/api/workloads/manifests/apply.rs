@@ -161,7 +161,7 @@ fn dry_run(before: &Cluster, command: Command) -> (Cluster, Result<Outcome, Refu
 fn restart_causes(before: &Cluster, item: &ApplyItem) -> Vec<String> {
     let ApplyItem::Grain { definition, .. } = item else { return Vec::new() };
     let Some(grain) = before.grain_named(&definition.name) else { return Vec::new() };
-    let causes = preview::restart_causes(before, grain, &definition.spec);
+    let causes = preview::restart_causes(grain, &definition.spec);
     causes.into_iter().map(str::to_owned).collect()
 }
 

@@ -12,7 +12,6 @@ use scrap_schema::id::Name;
 use scrap_schema::manifest::{Manifest, ManifestKind, parse};
 use scrap_schema::problem::FieldError;
 use scrap_schema::strict::list;
-use scrap_schema::version::DaemonVersion;
 
 use super::history::History;
 use super::project::{conflict, merge_files};
@@ -105,9 +104,6 @@ pub(super) fn prepare_project(
     project.without_copies("apply the project with `scrapctl`, which copies files of any size");
     if !project.missing.is_empty() {
         return Err(refusal(project.missing, main));
-    }
-    if !api.read(|cluster| cluster.all_run(DaemonVersion::V0_1_7)) {
-        project.for_older_nodes();
     }
     let mut notices = Vec::new();
     let network = default_network(api, &project, present, &mut notices)?;

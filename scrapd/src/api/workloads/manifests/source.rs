@@ -7,7 +7,6 @@ use axum::response::IntoResponse as _;
 use scrap_compose::change::describes;
 use scrap_compose::{Project, Remark, source};
 use scrap_schema::api::{PreparedView, ProjectSource, SourceEdit, SourceView};
-use scrap_schema::feature::Feature;
 use scrap_schema::problem::Code;
 use scrap_schema::spec::Ingress;
 
@@ -52,14 +51,12 @@ fn has_host_names(history: &History, stored: &Stored) -> bool {
 /// Stores the compose project that was applied to an application. This does not change the application.
 #[utoipa::path(put, path = "/v1/grains/{name}/source", operation_id = "put_source", tag = "apply",
     request_body = ProjectSource,
-    responses((status = 204, description = "It is stored, unless a node is older than version 0.1.7")))]
+    responses((status = 204, description = "It is stored")))]
 pub(crate) async fn put(api: Api, Named(name): Named, request: ApiRequest) -> ApiResult {
     request.query(&[])?;
     let source: ProjectSource = request.json()?;
     let history = History::read(&api, name).await?;
-    if api.read(|cluster| cluster.all_run(Feature::Sources.since())) {
-        history.add(&api, &request, source, false).await?;
-    }
+    history.add(&api, &request, source, false).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
