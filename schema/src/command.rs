@@ -52,8 +52,7 @@ pub enum Command {
         name: Name,
         timing: Timing,
         node: NewNode,
-        /// The lowest user id for grains. `None` in versions up to 0.1.5. No older daemon can join this cluster, so all
-        /// nodes read this field.
+        /// The lowest user id for grains. `None` in entries of versions up to 0.1.5.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         first_id: Option<u32>,
     },
@@ -107,7 +106,7 @@ pub enum Command {
         /// The report is about the end of a problem.
         #[serde(rename = "well", default, skip_serializing_if = "std::ops::Not::not")]
         harmless: bool,
-        /// Set if the report is about a grain. Nodes before version 0.1.6 ignore it.
+        /// Set if the report is about a grain.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         crash: Option<Crash>,
     },
@@ -115,7 +114,7 @@ pub enum Command {
     SetCordon { node: NodeId, cordoned: bool },
     /// Changes labels and spec of a node.
     UpdateNode { node: NodeId, if_index: Option<u64>, labels: Labels, spec: NodeSpec },
-    /// Gives a node another name. Nodes of version 0.1.0 cannot decode this command.
+    /// Gives a node another name.
     RenameNode { node: NodeId, from: Name, to: Name },
     /// Ends the drain of a node, so that it can get grains again.
     UndrainNode { node: NodeId },
@@ -160,7 +159,7 @@ pub enum Command {
     ChangeTiming { timing: Timing },
     /// Completes the change that began at this log index.
     FinishTimingChange { began: u64 },
-    /// Reports the power supply of a node. Nodes before version 0.1.2 cannot decode this command and the next two.
+    /// Reports the power supply of a node.
     ReportPower {
         node: NodeId,
         supply: PowerSupply,
@@ -217,7 +216,7 @@ pub enum Command {
         annotations: Labels,
         spec: GrainSpec,
     },
-    /// Gives a grain another name. Nodes of version 0.1.0 cannot decode this command.
+    /// Gives a grain another name.
     RenameGrain { grain: GrainId, from: Name, to: Name },
     /// Moves a grain to the trash: stops it, and keeps its data until `keep_until`.
     TrashGrain { grain: GrainId, if_index: Option<u64>, keep_until: Timestamp },
@@ -225,11 +224,9 @@ pub enum Command {
     UndeleteGrain { grain: GrainId },
     /// Removes a grain in the trash, with all its data.
     PurgeGrain { grain: GrainId, if_index: Option<u64> },
-    /// Removes a snapshot that a user has requested, or the state before a restore. Nodes of version 0.1.0 cannot decode
-    /// this command.
+    /// Removes a snapshot that a user has requested, or the state before a restore.
     RemoveSnapshot { grain: GrainId, snapshot: Guid },
     /// Begins maintenance of a grain, or ends it if `until` is `None`. Meanwhile, failed health checks restart nothing.
-    /// Nodes of version 0.1.0 cannot decode this command.
     SetMaintenance {
         grain: GrainId,
         /// When the maintenance ends automatically.
@@ -389,7 +386,7 @@ pub enum Command {
         epoch: Epoch,
         #[serde(rename = "ailment")]
         health_error: Option<String>,
-        /// What the owner restarts because of this. Nodes of version 0.1.0 ignore it.
+        /// What the owner restarts because of this.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         restart: Option<RestartTarget>,
         /// As in `GrainLeaseEnabled`.

@@ -45,8 +45,6 @@ pub trait Kind: Sized + 'static {
     const TITLE: &str = Self::NOUN.word;
     /// What an object of this kind is, in sentences.
     const DESCRIPTION: &str;
-    /// What all nodes need before an object of this kind can exist; `None`: the first release has it.
-    const SINCE: Option<Feature>;
     /// Whether a manifest can leave out `spec`.
     const SPEC_IS_OPTIONAL: bool = false;
     /// What a manifest defines.

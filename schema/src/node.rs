@@ -223,7 +223,7 @@ pub struct Renewal {
     pub node: NodeId,
     /// The registration of its daemon.
     pub boot: BootId,
-    /// Term of the leader to which the node sent the request. `None`: the version of the node does not state it.
+    /// Term of the leader to which the node sent the request. `None`: it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
     /// Boot time of the node when it sent the request. The answer contains it again, and the lease counts from this
@@ -239,7 +239,7 @@ pub struct Renewal {
     /// The other pools.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: VolumePools,
-    /// The disks. `None`: they have not changed, or the version of the node does not report them.
+    /// The disks. `None`: they have not changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disks: Option<Vec<DiskFacts>>,
     /// `None`: the node has no disk key.
@@ -251,19 +251,19 @@ pub struct Renewal {
     /// Why the node cannot start grains, such as `cannot start containers: …`. `None`: its runtime can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtime: Option<String>,
-    /// Why the node cannot start applications. `None`: it can, or its version does not report this.
+    /// Why the node cannot start applications. `None`: it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apps: Option<String>,
-    /// Why the node cannot run grains with synchronous replication. `None`: it can, or its version does not report this.
+    /// Why the node cannot run grains with synchronous replication. `None`: it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync: Option<String>,
-    /// Why the node cannot limit the resources of programs. `None`: it can, or its version limits containers only.
+    /// Why the node cannot limit the resources of programs. `None`: it can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<String>,
     /// When the previous run of this node's daemon ended, if it ended cleanly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_run_end: Option<Timestamp>,
-    /// The orphans on this node. `None`: its daemon has a version that does not report them.
+    /// The orphans on this node. `None`: they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orphans: Option<BTreeSet<(GrainId, Epoch)>>,
     /// Whether `grains` contains all reports, or only those that have changed.
@@ -365,7 +365,7 @@ pub struct DataReport {
     pub head: Option<Snapshot>,
     /// Used space, including all snapshots.
     pub used: Bytes,
-    /// Space of the present files. `None` in reports of versions that do not measure it.
+    /// Space of the present files. `None`: it is not measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Bytes>,
     /// Bytes that had been written since `head` at the last check.
@@ -377,7 +377,7 @@ pub struct DataReport {
 }
 
 impl DataReport {
-    /// Returns the space of the present files, or all used space if the version of the node does not measure it.
+    /// Returns the space of the present files, or all used space if it is not measured.
     #[must_use]
     pub fn live(&self) -> Bytes {
         self.live.unwrap_or(self.used)

@@ -7,16 +7,10 @@
 pub struct DaemonVersion(u32, u32, u32);
 
 impl DaemonVersion {
-    /// The second release.
-    pub const V0_1_1: Self = Self(0, 1, 1);
-    /// The third release.
-    pub const V0_1_2: Self = Self(0, 1, 2);
-    /// The fourth release.
-    pub const V0_1_3: Self = Self(0, 1, 3);
-    /// The seventh release.
+    /// The oldest version that can be in a cluster with this one.
+    pub const OLDEST_PEER: Self = Self(0, 1, 7);
+    /// The oldest release whose stored state needs no completion.
     pub const V0_1_6: Self = Self(0, 1, 6);
-    /// The eighth release.
-    pub const V0_1_7: Self = Self(0, 1, 7);
     /// The ninth release.
     pub const V0_1_8: Self = Self(0, 1, 8);
 

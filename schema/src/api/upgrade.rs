@@ -62,10 +62,7 @@ mod tests {
             let missing = missing_upgrades(names.into_iter().zip(versions).collect());
             missing.iter().flat_map(|it| &it.nodes).map(ToString::to_string).collect::<Vec<_>>()
         };
-        assert_eq!(
-            missing(["0.1.0", "0.1.3", "0.1.6"]),
-            ["cy", "cy", "cy", "ben", "cy", "ada", "ben", "cy", "ada", "ben", "cy"]
-        );
+        assert_eq!(missing(["0.1.7", "0.1.8", "0.1.7"]), ["ada", "cy"]);
         assert!(missing(["0.1.8", "0.1.9", "1.0.0"]).is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! The commands about backups. Nodes before version 0.1.3 cannot decode them.
+//! The commands about backups.
 
 use std::fmt;
 

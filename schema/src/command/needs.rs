@@ -7,7 +7,7 @@
 
 #![expect(unused_variables, reason = "the patterns must name all fields")]
 
-use super::{ApplyItem, BackupCommand, Command, GrainDefinition, JobResult};
+use super::{ApplyItem, BackupCommand, Command, GrainDefinition};
 use crate::feature::Feature;
 use crate::operation::Work;
 use crate::spec::needs::Needs;
@@ -18,43 +18,40 @@ impl Needs for Command {
             Self::Backup(command) => command.needs(),
             Self::UpdateNode { node, if_index, labels, spec } => spec.needs(),
             Self::UpdateGrain { grain, if_index, labels, annotations, spec } => spec.needs(),
-            Self::RenameNode { node, from, to } => Some(Feature::Rename),
-            Self::RenameGrain { grain, from, to } => Some(Feature::Rename),
-            Self::ReportPower { node, supply, runtime, drain } => Some(Feature::NodePower),
-            Self::SuspendGrain { grain } => Some(Feature::NodePower),
-            Self::ResumeGrain { grain } => Some(Feature::NodePower),
+            Self::RenameNode { node, from, to } => None,
+            Self::RenameGrain { grain, from, to } => None,
+            Self::ReportPower { node, supply, runtime, drain } => None,
+            Self::SuspendGrain { grain } => None,
+            Self::ResumeGrain { grain } => None,
             Self::CreateToken { name, digest, grant } => grant.needs(),
-            Self::AddDevice { name, digest, grant, device } => Some(Feature::Passkeys),
-            Self::RecordTokenUse { name, credential } => Some(Feature::Passkeys),
-            Self::SignOut { name } => Some(Feature::Passkeys),
+            Self::AddDevice { name, digest, grant, device } => None,
+            Self::RecordTokenUse { name, credential } => None,
+            Self::SignOut { name } => None,
             Self::PutPolicy { name, if_index, policy } => policy.needs(),
             Self::CreateGrain { grain, operation, definition } => definition.needs(),
-            Self::RemoveSnapshot { grain, snapshot } => Some(Feature::RemoveSnapshot),
-            Self::SetMaintenance { grain, until, by } => Some(Feature::Maintenance),
+            Self::RemoveSnapshot { grain, snapshot } => None,
+            Self::SetMaintenance { grain, until, by } => None,
             Self::Apply { items, prune, keep_until, unchanged_after } => items.needs(),
             Self::StartOperation { operation, work, definition } => {
                 work.needs().max(definition.needs())
             }
             Self::PutNetwork { name, if_index, network } => network.needs(),
             Self::PutObject { name, if_index, object } => object.needs(),
-            Self::DeleteObject { kind, name, if_index } => Some(Feature::Objects),
-            Self::SetObjectStatus { kind, name, after, status } => Some(Feature::Notifiers),
+            Self::DeleteObject { kind, name, if_index } => None,
+            Self::SetObjectStatus { kind, name, after, status } => None,
             Self::AdvanceUpdate { step: super::UpdateStep::Checked { .. }, .. } => {
                 Some(Feature::UpdateErrors)
             }
-            Self::AdvanceUpdate { grain, epoch, step } => Some(Feature::Apps),
-            Self::AdvanceSync { grain, epoch, after, step } => Some(Feature::Synchronous),
-            Self::VolumesChecked { grain, epoch, has_postgres, seen } => Some(Feature::Apps),
-            Self::ResizeGrain { grain, epoch, reserved, disk_limit } => Some(Feature::AutoSizes),
-            Self::OfferChanged { node, offer } if *offer == offer.clone().without_network() => {
-                Some(Feature::Devices)
-            }
-            Self::OfferChanged { node, offer } => Some(Feature::Tunnels),
-            Self::RecordOutages { node, outages } => Some(Feature::Availability),
-            Self::AdoptChildren { grain, children } => Some(Feature::ChildVolumes),
-            Self::ChangeTiming { timing } => Some(Feature::TimingChange),
-            Self::WithdrawNodeOff { node } => Some(Feature::AbsentVoter),
-            Self::FinishTimingChange { began } => Some(Feature::TimingChange),
+            Self::AdvanceUpdate { grain, epoch, step } => None,
+            Self::AdvanceSync { grain, epoch, after, step } => None,
+            Self::VolumesChecked { grain, epoch, has_postgres, seen } => None,
+            Self::ResizeGrain { grain, epoch, reserved, disk_limit } => None,
+            Self::OfferChanged { node, offer } => None,
+            Self::RecordOutages { node, outages } => None,
+            Self::AdoptChildren { grain, children } => None,
+            Self::ChangeTiming { timing } => None,
+            Self::WithdrawNodeOff { node } => None,
+            Self::FinishTimingChange { began } => None,
             Self::FormCluster { cluster, name, timing, node, first_id } => None,
             Self::AddNode { node, token } => None,
             Self::RegisterNode { node, boot, addresses, facts, seal, again, seen } => None,
@@ -127,40 +124,28 @@ impl Needs for Command {
 }
 
 impl Needs for BackupCommand {
-    /// The leader begins a verification, and a node reports new fields, only if all members support this.
     fn needs(&self) -> Option<Feature> {
-        let children =
-            |it: &super::SeriesRecord| (!it.children.is_empty()).then_some(Feature::ChildVolumes);
-        let later = match self {
+        match self {
             Self::PutTarget { name, if_index, spec } => spec.needs(),
-            Self::ImportTarget { name, spec, series } => {
-                spec.needs().max(series.iter().find_map(children))
-            }
-            Self::Request { grains, target, test, keep } => keep.and(Some(Feature::KeptBackups)),
-            Self::Keep { backups, keep } => Some(Feature::KeptBackups),
-            Self::Verify { target } => Some(Feature::Verification),
-            Self::Initialize { target } => Some(Feature::Verification),
-            Self::SetOrigin { origin } => Some(Feature::Verification),
-            Self::ReportDamage { target, node, disk, error } => Some(Feature::Verification),
+            Self::ImportTarget { name, spec, series } => spec.needs(),
+            Self::Request { grains, target, test, keep } => None,
+            Self::Keep { backups, keep } => None,
+            Self::Verify { target } => None,
+            Self::Initialize { target } => None,
+            Self::SetOrigin { origin } => None,
+            Self::ReportDamage { target, node, disk, error } => None,
             Self::Restore { operation, backup, grain, definition } => definition.needs(),
             Self::DeleteTarget { name, if_index } => None,
             Self::SetRecoveryKey { sealed } => None,
             Self::Unlock { target } => None,
             Self::Discard { backups } => None,
-            Self::Adopt { operation, grain, record, node, epoch, base } => children(record),
+            Self::Adopt { operation, grain, record, node, epoch, base } => None,
             Self::BeginJob { target, job } => None,
             Self::AssignJob { target, job, node } => None,
             Self::EndJob { target, job, error } => None,
-            Self::ReportJob { target, job, node, result } => {
-                let own_disk = matches!(result, JobResult::Maintained { on_own_disk: true, .. });
-                let erasable = matches!(result, JobResult::Verified { erasable: true, .. });
-                own_disk
-                    .then_some(Feature::OwnDisks)
-                    .or(erasable.then_some(Feature::ProtectedTargets))
-            }
+            Self::ReportJob { target, job, node, result } => None,
             Self::ReportDisk { target, node, disk } => None,
-        };
-        later.max(Some(Feature::Backups))
+        }
     }
 }
 
@@ -191,8 +176,8 @@ impl Needs for Work {
             Self::Restore { grain, snapshot, is_undo } => {
                 is_undo.then_some(Feature::NarrowRestores)
             }
-            Self::Clone { from, snapshot, grain, is_test } => is_test.then_some(Feature::Apps),
-            Self::Update { grain } => Some(Feature::Apps),
+            Self::Clone { from, snapshot, grain, is_test } => None,
+            Self::Update { grain } => None,
             Self::Fork { grain, of, epoch, node } => None,
             Self::Promote { grain, epoch, node } => None,
             Self::Discard { of, epoch, node, by } => None,

@@ -2,7 +2,6 @@
 
 use super::{Kind, Noun};
 use crate::api::{GrainView, NetworkView, NodeView, PolicyView, TargetView, VolumeView};
-use crate::feature::Feature;
 use crate::manifest::ManifestKind;
 use crate::spec::{
     GrainDocument, NetworkSpec, NodeSpec, Policy, TargetSpec, Template, VolumeSpec, app,
@@ -16,7 +15,6 @@ impl Kind for Grains {
     const NAME: &str = "Grain";
     const NOUN: Noun = Noun { word: "grain", plural: "grains" };
     const DESCRIPTION: &str = "A service of a user: a program or a container with its data. It runs on one node at a time.";
-    const SINCE: Option<Feature> = None;
     type Spec = GrainDocument;
     type View = GrainView;
 
@@ -47,7 +45,6 @@ impl Kind for Volumes {
     const NOUN: Noun = Noun { word: "volume", plural: "volumes" };
     const DESCRIPTION: &str =
         "Files that several grains share. They run on its node, and move and fail over with it.";
-    const SINCE: Option<Feature> = Some(Feature::Volumes);
     const SPEC_IS_OPTIONAL: bool = true;
     type Spec = VolumeSpec;
     type View = VolumeView;
@@ -66,7 +63,6 @@ impl Kind for Policies {
     const NOUN: Noun = Noun { word: "policy", plural: "policies" };
     const DESCRIPTION: &str =
         "Rules for a class of grains: its copies, its failover, its snapshots and its backups.";
-    const SINCE: Option<Feature> = None;
     type Spec = Policy;
     type View = PolicyView;
 
@@ -84,7 +80,6 @@ impl Kind for Nodes {
     const NOUN: Noun = Noun { word: "node", plural: "nodes" };
     const DESCRIPTION: &str =
         "Settings of a node. Facts about the machine are measured and cannot be set.";
-    const SINCE: Option<Feature> = None;
     const SPEC_IS_OPTIONAL: bool = true;
     type Spec = NodeSpec;
     type View = NodeView;
@@ -103,7 +98,6 @@ impl Kind for Networks {
     const NOUN: Noun = Noun { word: "network", plural: "networks" };
     const DESCRIPTION: &str =
         "Address pools for grains. A grain keeps its addresses on every node.";
-    const SINCE: Option<Feature> = None;
     type Spec = NetworkSpec;
     type View = NetworkView;
 
@@ -122,7 +116,6 @@ impl Kind for Targets {
     const TITLE: &str = "backup target";
     const DESCRIPTION: &str =
         "Storage for backups outside of the cluster. Policies name the targets of their grains.";
-    const SINCE: Option<Feature> = Some(Feature::Backups);
     type Spec = TargetSpec;
     type View = TargetView;
 

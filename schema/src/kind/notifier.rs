@@ -5,9 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Kind, Noun};
 use crate::api::MetadataView;
 use crate::event::Severity;
-use crate::feature::Feature;
 use crate::id::Name;
-use crate::spec::needs::Needs;
 use crate::strict::{Faults, Validate};
 use crate::text::display_as_serialized;
 use crate::time::Timestamp;
@@ -21,7 +19,6 @@ impl Kind for Notifiers {
     const NOUN: Noun = Noun { word: "notifier", plural: "notifiers" };
     const DESCRIPTION: &str =
         "A channel that gets a message when a problem of the cluster begins and when it ends.";
-    const SINCE: Option<Feature> = Some(Feature::Notifiers);
     type Spec = NotifierSpec;
     type View = NotifierView;
 }
@@ -94,13 +91,6 @@ impl NotifierService {
                 "https://matrix.example.org/_matrix/client/v3/rooms/ROOM/send/m.room.message"
             }
         }
-    }
-}
-
-impl Needs for NotifierSpec {
-    fn needs(&self) -> Option<Feature> {
-        let Self { service: _, secret: _, to: _, from: _, body: _, severity, grains } = self;
-        (severity.is_some() || !grains.is_empty()).then_some(Feature::NotifierFilters)
     }
 }
 

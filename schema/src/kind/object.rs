@@ -49,12 +49,10 @@ impl ObjectStatus {
 
 impl Needs for ObjectSpec {
     fn needs(&self) -> Option<Feature> {
-        let of_kind = kind_named(&self.kind).and_then(|kind| (kind.needs)(&self.spec));
-        let is_git = self.kind == crate::api::GitReport::KIND;
-        of_kind.max(Some(if is_git { Feature::Git } else { Feature::Objects }))
+        kind_named(&self.kind).and_then(|kind| (kind.needs)(&self.spec))
     }
 }
 
 pub(super) fn needs<K: Kind>(spec: &Value) -> Option<Feature> {
-    K::Spec::deserialize(spec).ok().needs().max(K::SINCE)
+    K::Spec::deserialize(spec).ok().needs()
 }

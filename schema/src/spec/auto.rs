@@ -100,9 +100,7 @@ where
 mod tests {
     use serde_json::json;
 
-    use crate::feature::Feature;
-    use crate::manifest::{ManifestForm, ManifestKind, parse};
-    use crate::spec::needs::Needs as _;
+    use crate::manifest::{ManifestForm, parse};
 
     const HEAD: &str = "apiVersion: scrap/v1\nkind: Grain\nmetadata: {name: a}\nspec:\n  ";
     const RESOURCES: &str = "resources: {cpu: auto, memory: 1GiB, disk: auto, reserve: 2GiB}";
@@ -117,8 +115,6 @@ mod tests {
         let written = json!(ManifestForm(&manifest));
         assert_eq!(written["spec"]["resources"], resources(json!("auto"), "auto"));
         assert_eq!(parse("-", &json!(manifest).to_string()).unwrap()[0].kind, manifest.kind);
-        let ManifestKind::Grain(spec) = manifest.kind else { panic!("no grain") };
-        assert_eq!(spec.needs(), Some(Feature::AutoSizes));
     }
 
     #[test]

@@ -273,8 +273,6 @@ impl TargetSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feature::Feature;
-    use crate::spec::needs::Needs as _;
 
     #[test]
     fn sftp_location_is_split_like_restic_does() {
@@ -300,21 +298,18 @@ mod tests {
     #[test]
     fn host_keys_are_read_from_key_files_and_from_scans() {
         let (one, two) = (("ssh-ed25519", "AAAAC3"), ("ssh-rsa", "AAAAB3"));
-        for (text, expected, feature) in [
-            ("ssh-ed25519 AAAAC3 root@nas\r\n", vec![one], Feature::Backups),
-            ("[nas]:23 ssh-ed25519 AAAAC3", vec![one], Feature::TargetAddresses),
-            ("|1|c2Fs=|aGFz= ssh-ed25519 AAAAC3", vec![one], Feature::TargetAddresses),
-            ("ssh-ed25519 AAAAC3\nssh-rsa AAAAB3", vec![one, two], Feature::TargetAddresses),
+        for (text, expected) in [
+            ("ssh-ed25519 AAAAC3 root@nas\r\n", vec![one]),
+            ("[nas]:23 ssh-ed25519 AAAAC3", vec![one]),
+            ("|1|c2Fs=|aGFz= ssh-ed25519 AAAAC3", vec![one]),
+            ("ssh-ed25519 AAAAC3\nssh-rsa AAAAB3", vec![one, two]),
             (
                 "# nas:22 SSH-2.0-OpenSSH_9.2\r\nnas ssh-ed25519 AAAAC3\r\n\r\nnas ssh-rsa AAAAB3\r\n",
                 vec![one, two],
-                Feature::TargetAddresses,
             ),
         ] {
             let login = SshLogin { host_key: Some(text.to_owned()), ..SshLogin::default() };
             assert_eq!(login.host_keys(), Some(expected), "{text}");
-            let spec = TargetSpec { ssh: Some(login), ..TargetSpec::default() };
-            assert_eq!(spec.needs(), Some(feature), "{text}");
         }
     }
 }

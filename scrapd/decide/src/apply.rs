@@ -87,7 +87,7 @@ pub fn apply(cluster: &mut Cluster, index: u64, proposal: &Proposal) -> Applied 
         return repeat(answer, key);
     }
     let before = proposal.by.as_ref().and_then(|_| audit::wanted(cluster, &proposal.command));
-    let awaited = versions::awaited(cluster, &proposal.command);
+    let can_complete = versions::can_complete(cluster, &proposal.command);
     let mut change = StateChange {
         cluster,
         index,
@@ -97,8 +97,8 @@ pub fn apply(cluster: &mut Cluster, index: u64, proposal: &Proposal) -> Applied 
         events: Vec::new(),
     };
     let outcome = dispatch(&mut change, &proposal.command);
-    if outcome.is_ok() {
-        versions::complete(&mut change, &awaited);
+    if can_complete && versions::has_current_members(change.cluster) {
+        versions::complete(&mut change);
     }
     for grain in change.changed_grains() {
         // This fails only for a grain that was removed.

@@ -323,7 +323,7 @@ pub(crate) fn text(name: &str) -> GrainDefinition {
     GrainDefinition { name, labels: Labels::new(), annotations: Labels::new(), spec }
 }
 
-/// Returns the registration of a daemon of a version without a guard.
+/// Returns the registration of a daemon without a guard.
 pub(crate) fn registration(
     node: NodeId,
     boot: BootId,

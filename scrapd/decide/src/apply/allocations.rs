@@ -188,7 +188,7 @@ fn ids(cluster: &Cluster, id: GrainId, held: Option<&Grain>, count: u32) -> Resu
 }
 
 /// Returns the first id of the lowest free range. Every range begins a multiple of [`IDS_DEFAULT`] after the first id
-/// of the cluster. So a range of this size is the same in version 0.1.0, which supports no others.
+/// of the cluster.
 fn lowest_free_ids(cluster: &Cluster, id: GrainId, count: u32) -> Result<u32, Refusal> {
     let others = cluster.grains.values().filter(|grain| grain.id != id);
     let taken = others.filter_map(|grain| Some((grain.ids?, grain.spec.ids())));

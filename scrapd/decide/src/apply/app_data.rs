@@ -212,8 +212,7 @@ pub(super) fn remove_unused_sources(change: &mut StateChange<'_>, secrets: &[Nam
         let mut needed = backed_up
             .filter_map(source_secret)
             .chain(cluster.grains.values().flat_map(Grain::source_secrets));
-        // An older node would keep the secret.
-        let is_unused = cluster.all_run(Feature::Sources.since()) && needed.all(|it| it != *name);
+        let is_unused = needed.all(|it| it != *name);
         drop(needed);
         if is_unused && change.cluster.secrets.remove(name).is_some() {
             change.touch(Key::Secret(name.clone()));

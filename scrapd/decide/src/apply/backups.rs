@@ -19,9 +19,7 @@ use scrap_schema::unit::Span;
 
 use self::failures::protected;
 use super::change::{EventSubject, StateChange};
-use crate::state::cluster::{
-    Cluster, DaemonVersion, Grain, Key, Outcome, Series, TargetState, Task,
-};
+use crate::state::cluster::{Cluster, Grain, Key, Outcome, Series, TargetState, Task};
 use crate::state::refusal::Refusal;
 use crate::state::rules::{
     backup_policy, backup_targets, describe_grain, find_backup, series_id, with_present_access,
@@ -155,7 +153,7 @@ impl StateChange<'_> {
 
     /// Gives the series of a grain its new name, under which its backups are listed after it is removed.
     pub(super) fn rename_series(&mut self, grain: GrainId, to: &Name) {
-        let id = self.cluster.grains.get(&grain).map(series_id).filter(|_| self.all_run_0_1_6());
+        let id = self.cluster.grains.get(&grain).map(series_id);
         let keys = self.cluster.series.keys().filter(|(_, of)| Some(*of) == id);
         for (target, id) in keys.cloned().collect::<Vec<_>>() {
             let series = self.series_mut(&target, id).into_iter();
@@ -173,11 +171,6 @@ impl StateChange<'_> {
                 series.record.definition = with_present_access(&series.record.definition, grain);
             }
         }
-    }
-
-    /// Returns whether all nodes apply the rules for backups of version 0.1.6.
-    fn all_run_0_1_6(&self) -> bool {
-        self.cluster.all_run(DaemonVersion::V0_1_6)
     }
 }
 
@@ -218,7 +211,7 @@ fn request(
         failure.iter_mut().for_each(|failure| failure.retry_at = at);
         // `keep-last` states how many of the newest backups the operator wants.
         let policy = backup_policy(change.cluster, change.grain(grain)?);
-        let has_default = change.all_run_0_1_6() && policy.is_some_and(|it| it.keep_last.is_none());
+        let has_default = policy.is_some_and(|it| it.keep_last.is_none());
         let default = has_default.then_some((index, KEEP_REQUESTED));
         let Some(series) = change.series_of_grain(&target, grain) else { continue };
         if !test {

@@ -12,9 +12,7 @@ use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{
-    Cluster, DaemonVersion, Grain, IdempotentResponse, Identity, Key, Node, Outcome,
-};
+use crate::state::cluster::{Cluster, Grain, IdempotentResponse, Identity, Key, Node, Outcome};
 use crate::state::refusal::Refusal;
 
 /// How long the response to an idempotency key is stored.
@@ -168,8 +166,6 @@ impl StateChange<'_> {
     ) {
         let place = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
         let topic = code.group().unwrap_or(Topic::Cluster);
-        // Events are part of the state, so they lack the newer fields while a member would not store them.
-        let has_codes = self.cluster.all_run(DaemonVersion::V0_1_6);
         let event = Event {
             index: self.index,
             place,
@@ -180,9 +176,9 @@ impl StateChange<'_> {
             node: about.node,
             operation: about.operation,
             message: self.cluster.with_nouns(&message).chars().take(MESSAGE_MAX).collect(),
-            code: has_codes.then_some(code),
-            subject: about.main_object(self.cluster).filter(|_| has_codes),
-            values: if has_codes { about.values } else { Values::default() },
+            code: Some(code),
+            subject: about.main_object(self.cluster),
+            values: about.values,
             hint: None,
         };
         self.changed_rows.insert(Key::Event(self.index, place));

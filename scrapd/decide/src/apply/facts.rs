@@ -12,8 +12,7 @@ use super::operation_record::{enter, finish_with, running};
 use super::{app_data, child_datasets, moves, orphans, updates};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{
-    DaemonVersion, EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome,
-    RejectedEpoch, Stage,
+    EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome, RejectedEpoch, Stage,
 };
 use crate::state::refusal::Refusal;
 
@@ -61,8 +60,7 @@ pub(super) fn apply(change: &mut StateChange<'_>, command: &Command) -> Result<O
             let orphan = Orphan {
                 key,
                 head: head.clone(),
-                shared_until: shared_until
-                    .filter(|_| change.cluster.all_run(DaemonVersion::V0_1_1)),
+                shared_until: *shared_until,
                 stopped: stopped_at(change, &key),
                 base: *base,
                 newer: *newer,
@@ -154,7 +152,7 @@ fn record_rejection(
         }
         (EpochRejection::Reported, true) => (),
     }
-    let (keeps_base, at) = (change.cluster.all_run(DaemonVersion::V0_1_1), change.at);
+    let at = change.at;
     let grain = change.grain_mut(id)?;
     grain.epoch_rejection = EpochRejection::Confirmed;
     // An epoch that never began leaves the choice between all copies. If it had begun and its disk was replaced, newer
@@ -164,10 +162,10 @@ fn record_rejection(
         let promoted = last.base.as_ref().filter(|base| base.name.purpose == Purpose::Orphan);
         let promotes =
             promoted.is_some_and(|base| !earlier.iter().any(|it| it.starts_from(base.guid)));
-        let removes_base = !(keeps_base && (last.answered || promotes));
+        let removes_base = !(last.answered || promotes);
         if last.epoch == epoch {
             let base = if removes_base { last.base.take() } else { None };
-            last.rejected = keeps_base.then_some(RejectedEpoch { at, base });
+            last.rejected = Some(RejectedEpoch { at, base });
         }
     }
     let message = format!(
@@ -200,14 +198,11 @@ fn grain_lease_enabled(
     if !change.cluster.needs_lease(change.grain(id)?) {
         return Err(Refusal::out_of_date("the grain needs no lease"));
     }
-    let marks_copies = change.cluster.all_run(DaemonVersion::V0_1_1);
     let grain = change.grain_mut(id)?;
     grain.armed = true;
-    if marks_copies {
-        // Without a lease the owner can have written for any time without a connection to the leader. The leader
-        // removes the mark when the copy is in step.
-        grain.mark_as_behind(&grain.receivers());
-    }
+    // Without a lease the owner can have written for any time without a connection to the leader. The leader removes
+    // the mark when the copy is in step.
+    grain.mark_as_behind(&grain.receivers());
     Ok(Outcome::Done)
 }
 
@@ -261,9 +256,7 @@ fn record_stop(
     let grain = owned_in(change, id, epoch)?;
     let restarting = matches!(grain.stage, Stage::Restarting { .. });
     let operation = grain.stage.operation().filter(|_| restarting);
-    let has_old_error =
-        grain.health_error.is_some() && change.cluster.all_run(DaemonVersion::V0_1_1);
-    if grain.started.is_none() && !restarting && !has_old_error {
+    if grain.started.is_none() && !restarting && grain.health_error.is_none() {
         return Ok(Outcome::Unchanged);
     }
     change.up_to_date(grain, seen)?;
@@ -317,7 +310,7 @@ fn snapshot_taken(
 ) -> Result<Outcome, Refusal> {
     owned_in(change, id, epoch)?;
     let restores = matches!(running(change, operation)?.work, Work::Restore { grain, .. } | Work::Update { grain } if grain == id);
-    if restores && change.cluster.all_run(DaemonVersion::V0_1_1) {
+    if restores {
         // The state before the restore.
         record_user_snapshot(change, id, snapshot)?;
         return Ok(Outcome::Done);
@@ -339,11 +332,9 @@ fn health(
     (health_error, restart): (Option<&str>, Option<(&RestartTarget, &str)>),
     seen: Option<u64>,
 ) -> Result<Outcome, Refusal> {
-    let records_restarts = change.cluster.all_run(DaemonVersion::V0_1_1);
     let grain = owned_in(change, id, epoch)?;
     let has_changed = grain.health_error.is_some() != health_error.is_some();
-    let restart =
-        restart.filter(|(target, _)| records_restarts && grain.present_restart() != Some(*target));
+    let restart = restart.filter(|(target, _)| grain.present_restart() != Some(*target));
     if !has_changed && restart.is_none() {
         return Ok(Outcome::Unchanged);
     }

@@ -113,8 +113,8 @@ fn update_one(
     let allocation = Allocation::of(change.cluster, id, Some(grain), spec)?;
     let (old, new) = (change.cluster.policy_of(grain), change.cluster.policy_of_spec(spec));
     sync::check_supported(change.cluster, &grain.name, spec, &new)?;
-    let shortens = shortens_limit_of_copies(change.cluster, &old, &new);
-    let restarts = !changes_needing_restart(change.cluster, grain, spec).is_empty();
+    let shortens = shortens_limit_of_copies(&old, &new);
+    let restarts = !changes_needing_restart(grain, spec).is_empty();
     // Until the restart, the grain can still write to a volume that has become read-only.
     let awaited = change.cluster.awaited_by(grain).filter(|it| it.id != id);
     let awaited = awaited.filter(|it| {

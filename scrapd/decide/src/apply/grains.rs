@@ -16,8 +16,7 @@ use super::names::claim;
 use super::operation_record::{begin, finish_with};
 use super::{app_data, hosts, secrets, shared, sync};
 use crate::state::cluster::{
-    AppState, AutoSize, Cluster, DaemonVersion, EpochRejection, Grain, GrainBackups, Key, Outcome,
-    OwnerEpoch, Stage, SyncState,
+    AppState, AutoSize, Cluster, EpochRejection, Grain, GrainBackups, Key, Outcome, OwnerEpoch, Stage, SyncState,
 };
 use crate::state::refusal::Refusal;
 use crate::state::rules::{has_changed_owner, may_run};
@@ -149,13 +148,13 @@ pub(super) fn require_replaceable_operation(
     grain: &Grain,
 ) -> Result<(), Refusal> {
     let is_replaceable =
-        |it: &Operation| it.work.only_starts_or_stops() || only_waits_for_start(cluster, grain, it);
+        |it: &Operation| it.work.only_starts_or_stops() || only_waits_for_start(grain, it);
     if cluster.operation_of(grain).is_none_or(is_replaceable) { Ok(()) } else { not_busy(grain) }
 }
 
 /// Returns whether an operation has done its work on the data and only waits until the grain answers.
 #[expect(clippy::wildcard_enum_match_arm, reason = "other operations do not end with a start")]
-fn only_waits_for_start(cluster: &Cluster, grain: &Grain, running: &Operation) -> bool {
+fn only_waits_for_start(grain: &Grain, running: &Operation) -> bool {
     let is_done = match &running.work {
         Work::Restore { .. } => {
             running.phases.last().is_some_and(|record| record.phase == Phase::Start)
@@ -165,7 +164,7 @@ fn only_waits_for_start(cluster: &Cluster, grain: &Grain, running: &Operation) -
         Work::Update { .. } => grain.app.pending.is_none() && !grain.app.present.on_trial,
         _ => false,
     };
-    is_done && grain.stage == Stage::Stable && cluster.all_run(DaemonVersion::V0_1_1)
+    is_done && grain.stage == Stage::Stable
 }
 
 /// Refuses a grain in the trash.

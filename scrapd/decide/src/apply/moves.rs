@@ -11,7 +11,7 @@ use scrap_schema::operation::{Operation, OperationState, Phase, Summary, Work};
 use super::change::{EventSubject, StateChange};
 use super::operation_record::{enter, finish, finish_with};
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
+use crate::state::cluster::{Cluster, Grain, Outcome, Stage};
 use crate::state::refusal::Refusal;
 use crate::state::rules::{is_free_to_move, promotion, stopped_since};
 
@@ -164,12 +164,9 @@ fn keep_copy_on_target(change: &mut StateChange<'_>, id: GrainId) -> Result<(), 
     let is_new =
         |it: &NodeId| change.cluster.nodes.contains_key(it) && !grain.standbys.contains(it);
     let added: BTreeSet<NodeId> = grain.each_receiver().filter(is_new).collect();
-    let marks_copies = change.cluster.all_run(DaemonVersion::V0_1_1);
     let grain = change.grain_mut(id)?;
-    if marks_copies {
-        // The transfer may have begun only a moment ago.
-        grain.mark_as_behind(&added);
-    }
+    // The transfer may have begun only a moment ago.
+    grain.mark_as_behind(&added);
     grain.standbys.extend(added);
     Ok(())
 }
@@ -206,10 +203,7 @@ pub(super) fn roll_back(
         enter(change, operation, Phase::Undo)?;
         let health_error = change.grain(id)?.health_error.as_ref().map(|failure| &*failure.why);
         let why = why.or(health_error).unwrap_or_default().to_owned();
-        // Version 0.1.0 does not keep the reason, and every node must have the same state.
-        if change.cluster.all_run(DaemonVersion::V0_1_1)
-            && let Some(running) = change.cluster.operations.get_mut(&operation)
-        {
+        if let Some(running) = change.cluster.operations.get_mut(&operation) {
             // The final message contains it.
             running.summary.message = why;
         }
@@ -271,9 +265,7 @@ pub(super) fn end(
         format!("{from} is not online")
     };
     let promoted = promotion(change.cluster, id, operation);
-    // The state of version 0.1.0 does not contain it.
-    let is_kept = came_back && change.cluster.all_run(DaemonVersion::V0_1_1);
-    let why = change.cluster.operations.get(&operation).filter(|_| is_kept);
+    let why = change.cluster.operations.get(&operation).filter(|_| came_back);
     let why = why.map(|it| it.summary.message.clone()).filter(|why| !why.is_empty());
     let orphaned = format!("its previous data is an orphan on {from}");
     let result = match (promoted, came_back, answers) {

@@ -14,7 +14,7 @@ pub use self::remove::removal_refusals;
 pub(super) use self::remove::remove;
 use super::change::{EventSubject, StateChange, unchanged_since};
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{Cluster, DaemonVersion, Liveness, Outcome};
+use crate::state::cluster::{Cluster, Liveness, Outcome};
 use crate::state::refusal::Refusal;
 
 mod flapping;
@@ -46,7 +46,7 @@ pub(super) fn register(
     }
     let node = change.node(id)?;
     if node.boot == Some(start.boot) && node.liveness.is_online() {
-        return complete_facts(change, id, start.boot, facts);
+        return complete_facts(change, id, facts);
     }
     // A registration that is late or arrives twice would restore a start of the daemon that is over, together with the
     // seal that proves its end.
@@ -69,8 +69,6 @@ pub(super) fn register(
     node.addresses = addresses.clone();
     node.facts = facts.clone();
     let name = node.name.clone();
-    // The new version of this node counts already.
-    change.node_mut(id)?.facts = change.cluster.storable_facts(facts);
     // A new member can change whether grains need a lease: they do when there should be three voters.
     if is_new {
         change.mark_leases_changed();
@@ -79,7 +77,6 @@ pub(super) fn register(
     change.emit_info(EventCode::NodeOnline, EventSubject::node(id), message);
     if let Some(last_contact) = before.last_contact()
         && start.again
-        && change.cluster.all_run(DaemonVersion::V0_1_7)
     {
         flapping::record_return(change, id, last_contact)?;
     }
@@ -88,11 +85,8 @@ pub(super) fn register(
 
 /// Describes the return of a node. Only the node can determine why its daemon has started, and reports that as an alert.
 fn registration_text(cluster: &Cluster, name: &Name, before: &Liveness, again: bool) -> String {
-    // Events are part of the state, so the texts of older versions stay while a member has one.
-    let is_current = cluster.all_run(DaemonVersion::V0_1_6);
     let message = match before {
         Liveness::Joining => format!("node {name} is online"),
-        Liveness::Online if !is_current => format!("node {name}: its daemon restarted"),
         Liveness::Online | Liveness::ShutDown { .. } => format!("node {name} is back"),
         Liveness::Suspect { ticks, .. } => {
             let gone = cluster.timing().tick.ms().saturating_mul(u64::from(*ticks));
@@ -103,23 +97,22 @@ fn registration_text(cluster: &Cluster, name: &Name, before: &Liveness, again: b
         }
         Liveness::Fenced { .. } => format!("node {name} is back after it was fenced"),
     };
-    match again && is_current {
+    match again {
         true => format!("{message}: it had lost its lease while its daemon kept running"),
         false => message,
     }
 }
 
-/// Records the facts that the state lacks about a registered node, because a member was too old for them.
+/// Records the facts that the state lacks about a registered node. Version 0.1.7 reports them again after an upgrade.
 fn complete_facts(
     change: &mut StateChange<'_>,
     id: NodeId,
-    boot: BootId,
     facts: &NodeFacts,
 ) -> Result<Outcome, Refusal> {
-    if !change.cluster.lacks_facts(id, boot, facts) {
+    if change.node(id)?.facts == *facts {
         return Ok(Outcome::Unchanged);
     }
-    change.node_mut(id)?.facts = change.cluster.storable_facts(facts);
+    change.node_mut(id)?.facts = facts.clone();
     Ok(Outcome::Done)
 }
 
@@ -134,7 +127,7 @@ pub(super) fn report_host_alert(
     let message = format!("node {}: {what}", change.node_in_boot(id, boot)?.name);
     let mut about = EventSubject::node(id);
     let is_owner = |it: &&Crash| change.grain(it.grain).is_ok_and(|it| it.owner == Some(id));
-    let crash = crash.filter(is_owner).filter(|_| change.cluster.all_run(DaemonVersion::V0_1_6));
+    let crash = crash.filter(is_owner);
     let code = match crash {
         Some(Crash { grain, exit, out_of_memory }) => {
             (about.grain, about.values.exit) = (Some(*grain), exit.clone());
@@ -215,18 +208,14 @@ mod tests {
     use crate::fixture::{TestCluster, registration};
 
     #[test]
-    fn registration_names_a_lost_lease_unless_a_member_has_an_older_version() {
+    fn registration_names_a_lost_lease() {
         let lost = "it had lost its lease while its daemon kept running";
-        for (version, is_fenced, is_same_daemon, expected) in [
-            ("0.1.6", false, false, "node n2 is back".to_owned()),
-            ("0.1.6", false, true, format!("node n2 is back: {lost}")),
-            ("0.1.6", true, true, format!("node n2 is back after it was fenced: {lost}")),
-            ("0.1.5", false, false, "node n2: its daemon restarted".to_owned()),
-            ("0.1.5", false, true, "node n2: its daemon restarted".to_owned()),
-            ("0.1.5", true, true, "node n2 is back after it was fenced".to_owned()),
+        for (is_fenced, is_same_daemon, expected) in [
+            (false, false, "node n2 is back".to_owned()),
+            (false, true, format!("node n2 is back: {lost}")),
+            (true, true, format!("node n2 is back after it was fenced: {lost}")),
         ] {
             let mut world = TestCluster::nodes(3);
-            world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = version.to_owned();
             if is_fenced {
                 world.fence(2);
             }

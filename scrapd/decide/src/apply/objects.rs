@@ -81,7 +81,6 @@ mod tests {
     use scrap_schema::time::Timestamp;
 
     use super::*;
-    use crate::apply::proposal_policy::require_versions;
     use crate::fixture::TestCluster;
 
     fn name() -> Name {
@@ -139,13 +138,5 @@ mod tests {
         world.apply_ok(put("b", None));
         let (_, status) = world.cluster.object("Note", &name()).unwrap().status.clone().unwrap();
         assert_eq!(status.of(), Some(1));
-    }
-
-    #[test]
-    fn objects_need_all_nodes_to_decode_them() {
-        let mut world = TestCluster::web(&[]);
-        assert!(require_versions(&world.cluster, &put("a", None)).is_ok());
-        world.cluster.nodes.values_mut().next().unwrap().facts.version = "0.1.5".to_owned();
-        assert!(require_versions(&world.cluster, &put("a", None)).is_err());
     }
 }

@@ -7,7 +7,7 @@ use scrap_schema::operation::{Operation, OperationState, Phase, PhaseRecord, Sum
 use scrap_schema::unit::Span;
 
 use super::change::{EventSubject, StateChange};
-use crate::state::cluster::{DaemonVersion, Key, Outcome};
+use crate::state::cluster::{Key, Outcome};
 use crate::state::refusal::Refusal;
 
 /// Number of finished operations that are kept however old they are.
@@ -162,12 +162,10 @@ fn withdraw_discard(change: &mut StateChange<'_>, operation: OperationId) {
 }
 
 fn forget_old(change: &mut StateChange<'_>) {
-    // Older versions keep no results for a time, and remove the operations that began first.
-    let keeps_results = change.cluster.all_run(DaemonVersion::V0_1_6);
     let finished =
         change.cluster.operations.values().filter(|operation| operation.state.is_final());
     let mut finished: Vec<_> = finished
-        .map(|it| (it.finished.filter(|_| keeps_results), it.created_index, it.id))
+        .map(|it| (it.finished, it.created_index, it.id))
         .collect();
     finished.sort_unstable();
     let expired = Some(change.at - RESULTS_KEPT);
@@ -183,7 +181,6 @@ fn forget_old(change: &mut StateChange<'_>) {
 #[cfg(test)]
 mod tests {
     use scrap_schema::command::{Command, Proposal};
-    use scrap_schema::id::NodeId;
 
     use super::*;
     use crate::fixture::{TestCluster, WEB};
@@ -191,15 +188,10 @@ mod tests {
     #[test]
     fn results_of_operations_are_kept_for_an_hour() {
         // The oldest operation ends, some minutes after a number of newer ones.
-        for (version, newer, minutes, kept, keeps_result) in [
-            ("0.1.6", 900, 59, 901, true),
-            ("0.1.6", 900, 61, FINISHED_KEPT, true),
-            ("0.1.6", 100, 61, 101, true),
-            ("0.1.6", 10_000, 1, FINISHED_MAX, true),
-            ("0.1.5", 900, 1, FINISHED_KEPT, false),
-        ] {
+        for (newer, minutes, kept) in
+            [(900, 59, 901), (900, 61, FINISHED_KEPT), (100, 61, 101), (10_000, 1, FINISHED_MAX)]
+        {
             let mut world = TestCluster::web(&[2]);
-            world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = version.to_owned();
             let operation = world.begin(Work::Stop { grain: WEB });
             world.cluster.operations.retain(|id, _| *id == operation);
             let mut other = world.cluster.operations[&operation].clone();
@@ -215,7 +207,7 @@ mod tests {
             world.propose(Proposal::own(at, end)).outcome.unwrap();
             let left = &world.cluster.operations;
             let found = (left.len(), left.contains_key(&operation));
-            assert_eq!(found, (kept, keeps_result), "{version} {newer} {minutes}");
+            assert_eq!(found, (kept, true), "{newer} {minutes}");
         }
     }
 }

@@ -11,7 +11,7 @@ use super::grains::{cancel_replaced_operation, insert, not_busy, not_trashed, pl
 use super::operation_record::{begin, finish, finish_with, running};
 use super::orphans;
 use super::snapshots::not_removed;
-use crate::state::cluster::{Cluster, DaemonVersion, Grain, Outcome, Stage};
+use crate::state::cluster::{Grain, Outcome, Stage};
 use crate::state::refusal::{IS_DRAINED, Refusal};
 use crate::state::rules::{cancellable, is_free_to_move, is_undoing};
 
@@ -129,9 +129,7 @@ pub(super) fn follow_start(
     {
         return Ok(Some(running.id));
     }
-    // Version 0.1.0 begins no operation here, and every node must have the same state.
-    let is_supported = change.cluster.all_run(DaemonVersion::V0_1_1);
-    if !grain.should_run() || !is_supported || change.cluster.operations.contains_key(&new) {
+    if !grain.should_run() || change.cluster.operations.contains_key(&new) {
         return Ok(None);
     }
     let owner = change.cluster.owner_of(grain);
@@ -183,8 +181,8 @@ fn free_from_lost_owner(change: &mut StateChange<'_>, id: GrainId) -> Result<(),
             | Work::Restore { .. }
             | Work::Promote { .. }
             | Work::Update { .. }
-            | Work::Migrate { .. } => true,
-            Work::Failover { .. } => change.cluster.all_run(DaemonVersion::V0_1_1),
+            | Work::Migrate { .. }
+            | Work::Failover { .. } => true,
             Work::Drain { .. } | Work::Clone { .. } | Work::Fork { .. } | Work::Discard { .. } => {
                 false
             }
@@ -342,10 +340,8 @@ pub(super) fn fail_stuck_operation(
 ) -> Result<Outcome, Refusal> {
     let operation = running(change, id)?;
     let grain = operation.work.grain().and_then(|id| change.cluster.grains.get(&id));
-    let hint = grain.and_then(|grain| hint_for_failed_start(change.cluster, operation, grain));
-    // Version 0.1.0 stores no loss here, and every node must have the same state.
+    let hint = grain.and_then(|grain| hint_for_failed_start(operation, grain));
     let moved = grain.filter(|_| matches!(operation.work, Work::Failover { .. }));
-    let moved = moved.filter(|_| change.cluster.all_run(DaemonVersion::V0_1_1));
     let loss = moved.and_then(|grain| grain.last_failover.as_ref()?.loss.clone());
     // A volume that cannot adopt its dataset has nothing to keep.
     let adopts = |it: &&Grain| it.spec.adoption().is_some() && !it.has_dataset;
@@ -388,16 +384,10 @@ pub(super) fn fail_stuck_operation(
 }
 
 /// Returns the hint for an operation that ends because its grain does not run. The node does not give up.
-fn hint_for_failed_start(
-    cluster: &Cluster,
-    operation: &Operation,
-    grain: &Grain,
-) -> Option<String> {
+fn hint_for_failed_start(operation: &Operation, grain: &Grain) -> Option<String> {
     // A snapshot does not start the grain.
     let starts = grain.stage == Stage::Stable && !matches!(operation.work, Work::Snapshot { .. });
-    // Version 0.1.0 stores no hint, and every node must have the same state.
-    let is_stored = cluster.all_run(DaemonVersion::V0_1_1);
     let name = &grain.name;
-    (starts && grain.should_run() && is_stored)
+    (starts && grain.should_run())
         .then(|| format!("the node continues to start it; to end that: scrapctl stop {name}"))
 }

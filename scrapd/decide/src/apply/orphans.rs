@@ -11,9 +11,7 @@ use super::change::{EventSubject, StateChange};
 use super::grains::{insert, place_clone};
 use super::operation_record::{begin, finish_with};
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{
-    Cluster, DaemonVersion, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, Stage,
-};
+use crate::state::cluster::{Cluster, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, Stage};
 use crate::state::refusal::Refusal;
 use crate::state::rules::{
     is_owner_confirmed_stopped, is_same_orphan, orphan_gone_with, orphan_of, promotion,
@@ -187,10 +185,7 @@ pub(super) fn discard(
     by: Option<&str>,
 ) -> Result<(), Refusal> {
     let key = key_of(work)?;
-    let gone = match change.cluster.all_run(DaemonVersion::V0_1_1) {
-        true => orphan_gone_with(change.cluster, idle_orphan(change.cluster, key)?),
-        false => available_orphan(change.cluster, key).map(|_| None)?,
-    };
+    let gone = orphan_gone_with(change.cluster, idle_orphan(change.cluster, key)?);
     let target: Name = match change.cluster.grains.get(&key.grain) {
         Some(grain) => grain.name.clone(),
         // No other grain has this name.
@@ -262,7 +257,7 @@ pub(super) fn can_be_replaced_by_orphan(
             let is_sure = owner.is_some_and(|owner| grain.is_verified_stopped_on(&owner.liveness));
             let is_confirmed = grain.epoch_rejection == EpochRejection::Confirmed
                 || is_owner_confirmed_stopped(cluster, grain);
-            is_sure || is_confirmed && cluster.all_run(DaemonVersion::V0_1_1)
+            is_sure || is_confirmed
         }
         Stage::Unplaced
         | Stage::PreCopy { .. }

@@ -1,12 +1,9 @@
 //! Records the outages that the replicated state shows, and those that nodes report.
-//!
-//! **Invariant:** nothing is recorded while a member has a version without these rows.
 
 use std::sync::Arc;
 
 use scrap_schema::availability::{OutageCause, OutageReport};
 use scrap_schema::command::{AssignCause, Command};
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::operation::Loss;
 use scrap_schema::time::Timestamp;
@@ -41,12 +38,9 @@ pub(super) fn record(
 
 /// Begins and ends outages after a command has changed grains or nodes.
 pub(super) fn follow(change: &mut StateChange<'_>, command: &Command) {
-    if !change.cluster.all_run(Feature::Availability.since()) {
-        return;
-    }
     let mut grains = change.changed_grains();
     if change.changed_rows.iter().any(|key| matches!(key, Key::Node(_) | Key::Policy(_))) {
-        // This also begins the records when the last member has been upgraded.
+        // This also begins the records in a state that was stored without them.
         grains.extend(change.cluster.grains.keys());
         grains.sort();
         grains.dedup();

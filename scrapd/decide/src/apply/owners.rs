@@ -142,9 +142,7 @@ fn interrupt(
         | Work::Discard { .. } => false,
         // What the operator has confirmed concerns the former owner only.
         Work::Failover { .. } => {
-            if change.cluster.all_run(DaemonVersion::V0_1_1) {
-                enter(change, operation, Phase::Start)?;
-            }
+            enter(change, operation, Phase::Start)?;
             false
         }
     };
@@ -179,7 +177,6 @@ fn change_owner(
         None => earlier.and_then(|earlier| earlier.shared_until),
     };
     let holder = orphan.map(|it| it.key.node).or(earlier.map(|it| it.node)).unwrap_or(to);
-    let marks_copies = change.cluster.all_run(DaemonVersion::V0_1_1);
     let grain = change.grain_mut(id)?;
     let (from, mark) = (grain.owner, base.map(|it| grain.mark_on(holder, &it.name, shared_until)));
     if !mutant::is(Mutant::EpochStays) {
@@ -190,7 +187,7 @@ fn change_owner(
     // The old owner keeps its data. When it is back, this becomes a copy that needs only an increment.
     grain.standbys.extend(grain.owner.filter(|owner| members.contains(owner)));
     grain.standbys.remove(&to);
-    if gets_lease && marks_copies {
+    if gets_lease {
         // Without a lease, the former owner can have written for any time without a connection to the leader.
         grain.mark_as_behind(&grain.standbys.clone());
     }
@@ -208,8 +205,6 @@ fn change_owner(
     }
     let mut owner_epoch = OwnerEpoch::new(grain.epoch, to, base.cloned());
     owner_epoch.shared_until = shared_until;
-    // Nodes of version 0.1.0 do not record this, and every node must have the same state.
-    owner_epoch.answered = !marks_copies;
     grain.begin_epoch(owner_epoch);
     app_data::follow_owner(change, id, from, mark)
 }
@@ -382,13 +377,10 @@ pub(super) fn set_standbys(
     }
     let name = grain.name.clone();
     let nodes: Vec<_> = standbys.iter().map(|node| change.cluster.node_name(*node)).collect();
-    let marks_added = change.cluster.all_run(DaemonVersion::V0_1_1);
     let grain = change.grain_mut(id)?;
-    if marks_added {
-        // An added node may have old data of the grain. The leader removes the mark when the copy is in step.
-        let added = standbys.difference(&grain.standbys).copied().collect();
-        grain.mark_as_behind(&added);
-    }
+    // An added node may have old data of the grain. The leader removes the mark when the copy is in step.
+    let added = standbys.difference(&grain.standbys).copied().collect();
+    grain.mark_as_behind(&added);
     grain.standbys.clone_from(standbys);
     let message = match nodes.is_empty() {
         true => format!("grain {name} has no copies"),

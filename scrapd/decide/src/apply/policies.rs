@@ -5,7 +5,7 @@ use scrap_schema::id::Name;
 use scrap_schema::spec::Policy;
 
 use super::change::{EventSubject, StateChange, unchanged_since};
-use crate::state::cluster::{Cluster, DaemonVersion, Key, Outcome, PolicyState};
+use crate::state::cluster::{Key, Outcome, PolicyState};
 use crate::state::refusal::Refusal;
 
 pub(super) fn put(
@@ -29,7 +29,7 @@ pub(super) fn put(
         super::sync::check_supported(change.cluster, &grain.name, &grain.spec, policy)?;
     }
     let shortens = before
-        .is_some_and(|before| shortens_limit_of_copies(change.cluster, &before.policy, policy));
+        .is_some_and(|before| shortens_limit_of_copies(&before.policy, policy));
     let others = before.is_some();
     let word = if before.is_some() { "changed" } else { "created" };
     let state = PolicyState { policy: policy.clone(), modified: change.index };
@@ -51,8 +51,8 @@ pub(super) fn put(
 
 /// Returns whether copies that were in step under the old policy can be behind under the new one. The log names copies
 /// that are behind by the policy of that time, so they have to be marked.
-pub(super) fn shortens_limit_of_copies(cluster: &Cluster, old: &Policy, new: &Policy) -> bool {
-    new.replicate.every < old.replicate.every && cluster.all_run(DaemonVersion::V0_1_1)
+pub(super) fn shortens_limit_of_copies(old: &Policy, new: &Policy) -> bool {
+    new.replicate.every < old.replicate.every
 }
 
 pub(super) fn delete(

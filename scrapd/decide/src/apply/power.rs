@@ -6,7 +6,7 @@ use scrap_schema::id::{BootId, NodeId};
 use scrap_schema::time::Timestamp;
 
 use super::change::{EventSubject, StateChange};
-use crate::state::cluster::{ConfirmedOff, DaemonVersion, Liveness, Outcome};
+use crate::state::cluster::{ConfirmedOff, Liveness, Outcome};
 use crate::state::refusal::Refusal;
 
 /// Records that an unresponsive node is confirmed off. The rest of its countdown is not needed any more.
@@ -69,15 +69,13 @@ pub(super) fn grant_cold_start_grace(
     let Liveness::Suspect { last_contact, .. } = node.liveness else {
         return Err(Refusal::out_of_date("the node has no running fencing countdown"));
     };
-    let lowers = change.cluster.all_run(DaemonVersion::V0_1_1);
-    let earlier = renewed_until.filter(|until| lowers && *until < last_contact);
+    let earlier = renewed_until.filter(|until| *until < last_contact);
     let is_new = node.cold_start_since.is_none();
     if !is_new && earlier.is_none() {
         return Ok(Outcome::Unchanged);
     }
     let (at, cluster) = (change.at, &change.cluster);
-    let has_sync = cluster.all_run(DaemonVersion::V0_1_7)
-        && cluster.grains.values().any(|it| it.owner == Some(id) && it.sync.copy.is_some());
+    let has_sync = cluster.grains.values().any(|it| it.owner == Some(id) && it.sync.copy.is_some());
     let grains = if has_sync { "grains without a synchronous copy" } else { "grains" };
     let node = change.node_mut(id)?;
     if let (Some(earlier), Liveness::Suspect { last_contact, .. }) = (earlier, &mut node.liveness) {

@@ -9,18 +9,16 @@
 
 use std::collections::BTreeSet;
 
-use scrap_schema::command::{ApplyItem, BackupCommand, Command, Proposal, SyncStep, UpdateStep};
-use scrap_schema::feature::Feature;
+use scrap_schema::command::{BackupCommand, Command, Proposal, SyncStep, UpdateStep};
 use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::NodeRole;
 use scrap_schema::operation::Work;
 use scrap_schema::snapshot::Guid;
-use scrap_schema::spec::GrainSpec;
 use scrap_schema::spec::needs::Needs as _;
 use scrap_schema::time::Timestamp;
 
 use crate::placement::{Unfit, mismatch};
-use crate::state::cluster::Cluster;
+use crate::state::cluster::{Cluster, DaemonVersion};
 use crate::state::refusal::{IS_OUTDATED, Refusal};
 use crate::state::rules::{find_backup, node_of_target};
 
@@ -52,26 +50,35 @@ pub fn is_on_behalf_of_user(command: &Command) -> bool {
 /// # Errors
 /// Returns a refusal with the name of a node whose daemon is too old.
 pub fn require_versions(cluster: &Cluster, command: &Command) -> Result<(), Refusal> {
-    let sync = has_sync_volume(cluster, command).then_some(Feature::SyncVolumes);
-    match command.needs().max(sync).and_then(|feature| cluster.outdated_member(feature.since())) {
+    require_peer_version(cluster, command)?;
+    match command.needs().and_then(|feature| cluster.outdated_member(feature.since())) {
         None => Ok(()),
         Some(node) => Err(Refusal::node_unfit(&node.name, IS_OUTDATED)),
     }
 }
 
-/// `apply` refuses such a volume in a mixed cluster, too, but in the words of the older version.
-#[expect(clippy::wildcard_enum_match_arm, reason = "other commands choose no policy")]
-fn has_sync_volume(cluster: &Cluster, command: &Command) -> bool {
-    let is_sync =
-        |spec: &GrainSpec| spec.is_volume() && cluster.policy_of_spec(spec).replicate.is_sync();
-    match command {
-        Command::CreateGrain { definition, .. } => is_sync(&definition.spec),
-        Command::UpdateGrain { spec, .. } => is_sync(spec),
-        Command::Apply { items, .. } => items.iter().any(
-            |it| matches!(it, ApplyItem::Grain { definition, .. } if is_sync(&definition.spec)),
-        ),
-        _ => false,
+/// Checks that a node that joins or registers derives the same state from the log as this one.
+///
+/// # Errors
+/// Returns a refusal if its daemon is too old. Never send it as the outcome of a registration: the daemon would
+/// conclude that its node was removed.
+#[expect(clippy::wildcard_enum_match_arm, reason = "other commands state no version")]
+pub fn require_peer_version(cluster: &Cluster, command: &Command) -> Result<(), Refusal> {
+    let (name, version) = match command {
+        Command::AddNode { node, .. } => (node.name.to_string(), &node.facts.version),
+        Command::RegisterNode { node, facts, .. } => (cluster.node_name(*node), &facts.version),
+        _ => return Ok(()),
+    };
+    let (stated, oldest) = (DaemonVersion::parse(version), DaemonVersion::OLDEST_PEER);
+    // The oldest peer follows the rules of an even older member, which `apply` does not have.
+    if stated > Some(oldest) || stated == Some(oldest) && cluster.all_run(oldest) {
+        return Ok(());
     }
+    let present = env!("CARGO_PKG_VERSION");
+    Err(Refusal::Impossible {
+        why: format!("node {name} runs scrapd {version}, which is too old for this cluster"),
+        hint: format!("install scrapd {present} on node {name}, then try again"),
+    })
 }
 
 /// Checks that a request for an orphan or a backup does not start a grain on a node that cannot run it. `apply` does not
@@ -279,14 +286,13 @@ fn owns_grain(cluster: &Cluster, node: NodeId, grain: &GrainId) -> bool {
 #[cfg(test)]
 mod tests {
     use scrap_schema::command::IdempotencyKey;
-    use scrap_schema::id::{BootId, Epoch, Name, OperationId, TemplateId};
+    use scrap_schema::id::{BootId, Epoch, OperationId, TemplateId};
     use scrap_schema::snapshot::Guid;
-    use scrap_schema::spec::GrainSpec;
     use scrap_schema::unit::Bytes;
     use serde_json::json;
 
     use super::*;
-    use crate::fixture::{TestCluster, WEB, text};
+    use crate::fixture::{TestCluster, WEB, new_node, registration};
 
     #[test]
     fn only_the_owner_of_a_grain_gets_its_secrets_and_logs() {
@@ -341,87 +347,50 @@ mod tests {
     #[test]
     fn new_commands_wait_until_all_members_can_decode_them() {
         let mut world = TestCluster::web(&[2]);
-        let create = |change: &dyn Fn(&mut GrainSpec)| {
-            let mut definition = text("mail");
-            change(&mut definition.spec);
-            Command::CreateGrain { grain: GrainId(7), operation: OperationId(7), definition }
+        let restore = |is_undo| Command::StartOperation {
+            operation: OperationId(7),
+            work: Work::Restore { grain: WEB, snapshot: Guid(7), is_undo },
+            definition: None,
         };
-        let with_health = |health: serde_json::Value| {
-            create(&|spec| {
-                spec.program_mut().unwrap().health = serde_json::from_value(health.clone()).unwrap()
-            })
+        let put_target = |opt_in: bool| -> Command {
+            let spec = json!({"restic": {"repository": "sftp:kim@nas:/srv"}, "optIn": opt_in});
+            let (name, spec) = ("nas".parse().unwrap(), serde_json::from_value(spec).unwrap());
+            BackupCommand::PutTarget { name, if_index: None, spec }.into()
         };
-        let second = json!({"name": "devices"});
-        let [from, to]: [Name; 2] = ["web", "blog"].map(|name| name.parse().unwrap());
-        let rename_node =
-            Command::RenameNode { node: NodeId(1), from: from.clone(), to: to.clone() };
-        let rename_grain = Command::RenameGrain { grain: WEB, from, to };
-        let commands = [
-            (false, with_health(json!({"tcp": {"port": 25}}))),
-            (true, with_health(json!({"tcp": {"port": 25, "restart": "postfix"}}))),
-            (true, with_health(json!({"checks": [{"listen": {"port": 25}}]}))),
-            (
-                true,
-                create(&|spec| {
-                    spec.program_mut().unwrap().second_network =
-                        serde_json::from_value(second.clone()).unwrap();
-                }),
-            ),
-            (true, create(&|spec| spec.resources.ids = Some(1_000_000))),
-            (true, Command::SetMaintenance { grain: WEB, until: Some(Timestamp(7)), by: None }),
-            (true, Command::RemoveSnapshot { grain: WEB, snapshot: Guid(7) }),
-            (true, create(&|spec| spec.program_mut().unwrap().stop.order = 1)),
-            (true, Command::SuspendGrain { grain: WEB }),
-            (true, rename_grain),
-            (true, rename_node),
-        ];
-        for (_, command) in &commands {
-            assert_eq!(require_versions(&world.cluster, command), Ok(()), "{command}");
-        }
-        let old = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
-        old.facts.version = "0.1.0".to_owned();
-        for (is_new, command) in &commands {
-            let refusal = require_versions(&world.cluster, command).err();
-            let refusal = refusal.map(|it| it.to_string());
-            assert_eq!(refusal.is_some(), *is_new, "{command}");
-            assert!(refusal.is_none_or(|it| it.starts_with("node `n3` runs")), "{command}");
+        for (version, is_new, is_refused) in
+            [("0.1.8", true, false), ("0.1.7", false, false), ("0.1.7", true, true)]
+        {
+            world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = version.to_owned();
+            for command in [restore(is_new), put_target(is_new)] {
+                let expected = is_refused.then(|| Refusal::node_unfit("n3", IS_OUTDATED));
+                let refusal = require_versions(&world.cluster, &command).err();
+                assert_eq!(refusal, expected, "{version}: {command}");
+            }
         }
     }
 
     #[test]
-    fn new_settings_of_targets_wait_until_all_members_support_them() {
-        let mut world = TestCluster::web(&[2]);
-        world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = "0.1.5".to_owned();
-        for (is_new, restic) in [
-            (false, json!({"repository": "sftp:kim@nas:/srv"})),
-            (true, json!({"repository": "sftp://kim@nas//srv"})),
-            (true, json!({"repository": "s3:https://s3.example/b", "region": "fr-par"})),
+    fn node_cannot_join_or_register_when_its_version_is_too_old() {
+        let mut world = TestCluster::nodes(3);
+        for (of_member, version, is_refused) in [
+            ("0.1.8", "0.1.6", true),
+            ("0.1.8", "0.1.7", false),
+            ("0.1.6", "0.1.7", true),
+            ("0.1.6", "0.1.8", false),
         ] {
-            let spec = serde_json::from_value(json!({"restic": restic})).unwrap();
-            let put =
-                BackupCommand::PutTarget { name: "nas".parse().unwrap(), if_index: None, spec };
-            assert_eq!(require_versions(&world.cluster, &put.into()).is_err(), is_new, "{restic}");
+            world.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = of_member.to_owned();
+            let mut node = new_node(2, NodeRole::Data);
+            node.facts.version = version.to_owned();
+            let (addresses, facts) = (node.addresses.clone(), node.facts.clone());
+            let register = registration(NodeId(2), BootId(2), addresses, facts);
+            for command in [register, Command::AddNode { node, token: None }] {
+                let refusal = require_versions(&world.cluster, &command).err();
+                let expected = is_refused.then(|| {
+                    format!("node n2 runs scrapd {version}, which is too old for this cluster")
+                });
+                assert_eq!(refusal.map(|it| it.to_string()), expected, "{of_member}: {command}");
+            }
         }
-    }
-
-    #[test]
-    fn synchronous_volume_names_the_node_to_upgrade() {
-        let mut cluster = TestCluster::nodes(2).cluster;
-        for policy in cluster.policies.values_mut() {
-            policy.policy.replicate = serde_json::from_str(r#"{"mode": "sync"}"#).unwrap();
-        }
-        let spec: scrap_schema::spec::VolumeSpec = serde_json::from_str("{}").unwrap();
-        let mut definition = crate::fixture::text("photos");
-        definition.spec = spec.into();
-        let create = Command::CreateGrain {
-            grain: WEB,
-            operation: scrap_schema::id::OperationId(1),
-            definition,
-        };
-        cluster.nodes.values_mut().for_each(|it| it.facts.version = "0.1.7".to_owned());
-        assert_eq!(require_versions(&cluster, &create), Ok(()));
-        cluster.nodes.get_mut(&NodeId(2)).unwrap().facts.version = "0.1.6".to_owned();
-        assert!(require_versions(&cluster, &create).unwrap_err().to_string().contains("n2"));
     }
 
     #[test]

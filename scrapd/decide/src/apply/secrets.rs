@@ -1,7 +1,6 @@
 //! Commands about secrets. The values are encrypted, and this module cannot decrypt them.
 
 use scrap_schema::codes::EventCode;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::Name;
 
 use super::change::{EventSubject, StateChange};
@@ -34,11 +33,9 @@ pub(super) fn delete(change: &mut StateChange<'_>, name: &Name) -> Result<Outcom
         return Err(Refusal::not_found("secret", name));
     }
     let mut grains = change.cluster.grains.values();
-    // An older node would remove a stored project.
-    let keeps_sources = change.cluster.all_run(Feature::Sources.since());
     let grain = grains.find(|grain| {
         super::app_data::secrets_of(grain).any(|it| it == name)
-            || keeps_sources && grain.source_secrets().any(|it| it == *name)
+            || grain.source_secrets().any(|it| it == *name)
     });
     let mut targets = change.cluster.targets.iter();
     let target = targets.find(|(_, target)| target.spec.secrets().any(|it| it == name));

@@ -3,7 +3,6 @@
 use scrap_schema::api::SyncStatus;
 use scrap_schema::codes::EventCode;
 use scrap_schema::command::SyncStep;
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{Epoch, GrainId, Name, NodeId};
 use scrap_schema::node::RuntimeKind;
 use scrap_schema::spec::{GrainSpec, Policy, Workload};
@@ -106,7 +105,7 @@ pub(super) fn check_supported(
     if !policy.replicate.is_sync() {
         return Ok(());
     }
-    if spec.is_volume() && cluster.all_run(Feature::SyncVolumes.since()) {
+    if spec.is_volume() {
         let mut writers = cluster.grains.values().filter(|it| cluster.writes_to(it, name));
         return writers.try_for_each(|it| check_writer(cluster, &it.name, &it.spec, name));
     }
@@ -148,9 +147,7 @@ fn why_unsupported(cluster: &Cluster, spec: &GrainSpec) -> Option<&'static str> 
         Workload::System { template, .. } if is_for_jails(template) => {
             Some("FreeBSD cannot do this for a jail")
         }
-        // The state stores refusals, so this is the text of version 0.1.6.
-        Workload::Volume { .. } => Some("a volume sends no answers that could wait for a copy"),
-        Workload::System { .. } | Workload::Application { .. } => None,
+        Workload::System { .. } | Workload::Application { .. } | Workload::Volume { .. } => None,
     }
 }
 

@@ -160,11 +160,9 @@ fn try_version(
     version: &Version,
     before: &Snapshot,
 ) -> Result<(), Refusal> {
-    if change.cluster.all_run(Feature::MoveIn.since()) {
-        // A confirmation applies to one update.
-        change.grain_mut(id)?.annotations.remove(CONVERT_FOR);
-    }
     let grain = change.grain_mut(id)?;
+    // A confirmation applies to one update.
+    grain.annotations.remove(CONVERT_FOR);
     (grain.stage, grain.app.pending, grain.app.granted) = (Stage::Stable, None, None);
     grain.clear_run_state();
     let on_trial = grain.maintenance.is_none();

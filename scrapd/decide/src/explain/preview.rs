@@ -38,10 +38,10 @@ pub use orphans::{data_missing_in_grain, discard, fork, promote};
 
 /// Returns the fields of a new spec that restart the grain, as JSON pointers. All other changes apply while it runs.
 #[must_use]
-pub fn restart_causes(cluster: &Cluster, grain: &Grain, new: &GrainSpec) -> Vec<&'static str> {
+pub fn restart_causes(grain: &Grain, new: &GrainSpec) -> Vec<&'static str> {
     // Otherwise the change starts or stops the grain.
     let keeps_running = grain.should_run() && new.program().running;
-    if keeps_running { changes_needing_restart(cluster, grain, new) } else { Vec::new() }
+    if keeps_running { changes_needing_restart(grain, new) } else { Vec::new() }
 }
 
 /// Time for the parts of a migration that are not measured: the commits, the change of owner, and the network.

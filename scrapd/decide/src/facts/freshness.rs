@@ -25,7 +25,7 @@ use scrap_schema::unit::Span;
 use serde::{Deserialize, Serialize};
 
 use crate::facts::observed::Observed;
-use crate::state::cluster::{Cluster, DaemonVersion};
+use crate::state::cluster::Cluster;
 
 /// Minimum time by which the age of a copy must exceed its interval to count as behind.
 const SLACK_MIN: Span = Span::from_secs(5);
@@ -75,17 +75,13 @@ pub fn confirmations(
 }
 
 /// Returns the age at which a copy counts as behind. A healthy copy is never much older than one interval of its
-/// policy.
+/// policy. The limit is one and a half intervals, and at least `SLACK_MIN` more than one interval.
 ///
 /// Long lease timeouts add more to a reported loss, so a copy counts as behind earlier. Otherwise `lacks_at_most`
 /// would exceed the limit of the policy `standard` with the preset `calm`.
 #[must_use]
 pub fn behind_after(policy: &Policy, timing: Timing) -> Span {
-    interval_with_slack(policy, timing.suspect.ms().saturating_sub(SLACK_MIN.ms()))
-}
-
-/// Returns one and a half intervals of a policy minus `earlier_ms`, but at least [`SLACK_MIN`] more than one interval.
-fn interval_with_slack(policy: &Policy, earlier_ms: u64) -> Span {
+    let earlier_ms = timing.suspect.ms().saturating_sub(SLACK_MIN.ms());
     let every = policy.replicate.every;
     every + SLACK_MIN.max(Span::from_ms((every.ms() / 2).saturating_sub(earlier_ms)))
 }
@@ -95,12 +91,7 @@ fn interval_with_slack(policy: &Policy, earlier_ms: u64) -> Span {
 /// lease also commits which copies are behind, within the time of a suspicion.
 pub(crate) fn lacks_at_most(cluster: &Cluster, policy: &Policy) -> Span {
     let timing = cluster.timing();
-    let age = match cluster.all_run(DaemonVersion::V0_1_6) {
-        true => behind_after(policy, timing),
-        // Older leaders ignore the lease timeouts when they name copies.
-        false => interval_with_slack(policy, 0),
-    };
-    age + timing.suspect + timing.lease + timing.kill
+    behind_after(policy, timing) + timing.suspect + timing.lease + timing.kill
 }
 
 /// Returns the `maxDataLoss` with which every copy on schedule can take over automatically, if the policy allows less.

@@ -17,7 +17,6 @@ mod pools;
 mod retention;
 mod schedule;
 
-use scrap_schema::feature::Feature;
 use scrap_schema::id::{GrainId, Name, NodeId};
 use scrap_schema::snapshot::{Purpose, SnapshotName};
 use scrap_schema::time::Now;
@@ -41,8 +40,7 @@ pub fn backed_up_with(
     target: &Name,
     id: GrainId,
 ) -> (Vec<GrainId>, Vec<GrainId>) {
-    let grain = cluster.grains.get(&id).filter(|_| cluster.all_run(Feature::GroupBackups.since()));
-    let Some(grain) = grain else { return (vec![id], Vec::new()) };
+    let Some(grain) = cluster.grains.get(&id) else { return (vec![id], Vec::new()) };
     let (mut ready, mut left_out) = (Vec::new(), Vec::new());
     for member in cluster.group_of(grain).into_iter().rev() {
         let is_due = member.has_dataset && policy_for(cluster, member, target).is_some();

@@ -22,7 +22,7 @@ use crate::leader::plan::{BlockedReason, ClusterPlan, PlannerInput, Subject};
 use crate::leader::{failover, orphans};
 use crate::mutant::{self, Mutant};
 use crate::placement::{Loads, Ranking};
-use crate::state::cluster::{DaemonVersion, Grain, Stage};
+use crate::state::cluster::{Grain, Stage};
 use crate::state::rules::{is_free_to_move, lacks_offer, promotion};
 
 /// The grain is stopped when the transfer of the rest would take at most this long.
@@ -368,9 +368,7 @@ fn finish_migration(
             && view.is_online(from)
             && !promoted
             && can_return(view, grain, from);
-        // Version 0.1.0 does not keep the reason.
-        let keeps_reason = view.cluster.all_run(DaemonVersion::V0_1_1);
-        let why = start_failure(view, grain).filter(|_| keeps_reason);
+        let why = start_failure(view, grain);
         plan.commands.push(match back {
             true => {
                 Command::RollBackMigration { grain: lead.id, epoch: lead.epoch, operation, why }

@@ -20,7 +20,7 @@ use crate::leader::orphans;
 use crate::leader::plan::{BlockedReason, ClusterPlan, Next, PlannerInput, Subject};
 use crate::leader::update_progress::{self, unchecked};
 use crate::placement::{other_system, platform_hint};
-use crate::state::cluster::{DaemonVersion, EpochRejection, Grain, Stage};
+use crate::state::cluster::{EpochRejection, Grain, Stage};
 use crate::state::rules::{
     awaited_backup, common_limit, has_changed_owner, is_owner_confirmed_stopped, loss_text,
     missing_label_hint, shared_hint, start_obstacle, template_source,
@@ -154,9 +154,7 @@ fn restore_end(view: PlannerInput<'_>, restore: &Operation, grain: &Grain, snaps
 /// Returns whether a restore has reached the synchronous copy, if the policy has one; `None`: it is on its way.
 fn is_restore_copied(view: PlannerInput<'_>, restore: &Operation, grain: &Grain) -> Option<bool> {
     let before = grain.snapshots.iter().rfind(|it| it.name.purpose == Purpose::Final(restore.id));
-    // An older owner takes no snapshot for this.
-    let is_promised =
-        view.cluster.sync_status(grain).is_some() && view.cluster.all_run(DaemonVersion::V0_1_7);
+    let is_promised = view.cluster.sync_status(grain).is_some();
     let Some(before) = before.filter(|_| is_promised) else { return Some(true) };
     let Some(copy) = grain.sync.copy.filter(|it| view.is_online(*it)) else { return Some(false) };
     let head = view.observed.data(copy, grain.id).and_then(|it| it.head.as_ref());
@@ -230,8 +228,7 @@ pub(crate) fn fail_without_place(
              to lower its `resources`: scrapctl edit grain {name}"
         )
     });
-    // Version 0.1.0 does not store the code, and every node must have the same state.
-    let code = view.cluster.all_run(DaemonVersion::V0_1_1).then_some(Code::NoPlacement);
+    let code = Some(Code::NoPlacement);
     let summary =
         Summary { message: reason.to_string(), code, hint: Some(hint), ..Summary::default() };
     let (operation, failed, cancelled) = (operation.id, true, false);
@@ -351,12 +348,7 @@ fn stop_result(view: PlannerInput<'_>, grain: &Grain) -> Summary {
 
 fn failover_end(view: PlannerInput<'_>, operation: &Operation, grain: &Grain) -> Next {
     let owner = view.cluster.owner_name(grain);
-    // Version 0.1.0 does not record the phase.
-    let marks_phase = view.cluster.all_run(DaemonVersion::V0_1_1);
-    let record = grain.last_failover.as_ref().filter(|record| match marks_phase {
-        true => has_changed_owner(operation),
-        false => record.at >= operation.created,
-    });
+    let record = grain.last_failover.as_ref().filter(|_| has_changed_owner(operation));
     match record {
         Some(record) if grain.started.is_some() || !grain.should_run() => {
             let mut message =

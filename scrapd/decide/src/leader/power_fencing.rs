@@ -9,7 +9,6 @@
 //! unresponsive. The countdown never waits for a power cut.
 
 use scrap_schema::command::Command;
-use scrap_schema::feature::Feature;
 use scrap_schema::fence::FenceSpec;
 use scrap_schema::id::BootId;
 use scrap_schema::spec::FailoverMode;
@@ -25,7 +24,7 @@ use crate::state::rules::too_many_nodes_silent;
 /// Withdraws the confirmations from before the term of the only voter. While it was off, an operator can have let these
 /// nodes start their grains (`docs/decisions/0004-no-actions-before-registration.md`).
 pub(crate) fn withdraw_confirmations(view: PlannerInput<'_>) -> Vec<Command> {
-    if view.observed.voters.len() != 1 || !view.cluster.all_run(Feature::AbsentVoter.since()) {
+    if view.observed.voters.len() != 1 {
         return Vec::new();
     }
     let is_inherited =

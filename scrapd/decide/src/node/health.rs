@@ -5,7 +5,6 @@ use scrap_schema::spec::Workload;
 
 use super::context::GrainContext;
 use crate::facts::host::ActionLock;
-use crate::state::cluster::DaemonVersion;
 
 /// Number of consecutive failed checks after which a grain counts as unhealthy. A single failure may be chance.
 const UNHEALTHY_AFTER: u32 = 3;
@@ -84,10 +83,8 @@ pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
         let report = Command::GrainHealth { grain, epoch, health_error: None, restart: None, seen };
         return (is_reported && is_healthy).then_some(report);
     };
-    // Older daemons do not record restarts, so the same report would follow again and again.
-    let records_restarts = context.cluster.all_run(DaemonVersion::V0_1_1);
     let restart = restart_target(context)
-        .filter(|target| records_restarts && context.grain.present_restart() != Some(target));
+        .filter(|target| context.grain.present_restart() != Some(target));
     (!is_reported || restart.is_some()).then_some(Command::GrainHealth {
         grain,
         epoch,

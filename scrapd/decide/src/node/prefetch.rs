@@ -6,7 +6,7 @@ use scrap_schema::node::{NodeRole, PoolState};
 
 use super::templates::needs_template;
 use crate::facts::host::{ActionLock, HostFacts};
-use crate::state::cluster::{Cluster, DaemonVersion, Node, TemplateState};
+use crate::state::cluster::{Cluster, Node, TemplateState};
 use crate::state::rules::template_source;
 
 /// Templates that no grain of the node needs may together use at most this fraction of the free space.
@@ -25,8 +25,7 @@ pub(super) fn next_template<'a>(
     let is_missing = |template: &TemplateState| {
         !template.holders.contains(&me) && !host.templates.contains_key(&template.id)
     };
-    // A node of version 0.1.0 would count the slow transfer as a stream, and delay those of grains.
-    if !cluster.templates.values().any(is_missing) || !cluster.all_run(DaemonVersion::V0_1_1) {
+    if !cluster.templates.values().any(is_missing) {
         return None;
     }
     let node = cluster.nodes.get(&me)?;

@@ -12,7 +12,7 @@ use super::data::is_data_lost;
 use super::{failed_start, health, prepare_update, sync, undo_update};
 use crate::facts::host::{ActionLock, DataFacts, RunFacts};
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{DaemonVersion, Grain, Stage};
+use crate::state::cluster::{Grain, Stage};
 
 /// Returns a fact about a grain of this node that the replicated state does not contain yet.
 pub(super) fn unreported_fact(context: GrainContext<'_>) -> Option<Command> {
@@ -92,8 +92,7 @@ fn run_change(context: GrainContext<'_>) -> Option<Command> {
     }
     if !context.grain.should_run() {
         // The error of a grain that never became healthy would remain after its next start.
-        let has_old_error =
-            context.grain.health_error.is_some() && context.cluster.all_run(DaemonVersion::V0_1_1);
+        let has_old_error = context.grain.health_error.is_some();
         return (at_rest && (context.grain.started.is_some() || has_old_error)).then_some(stopped);
     }
     if context.grain.started.is_some() {

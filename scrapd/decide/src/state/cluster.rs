@@ -15,10 +15,8 @@ use std::sync::Arc;
 use scrap_schema::audit::{AuditEntry, AuditKind};
 use scrap_schema::backup::Origin;
 use scrap_schema::event::Event;
-use scrap_schema::feature::Feature;
-use scrap_schema::id::{BootId, ClusterId, GrainId, Name, NodeId, OperationId, TemplateId};
+use scrap_schema::id::{ClusterId, GrainId, Name, NodeId, OperationId, TemplateId};
 use scrap_schema::is_default;
-use scrap_schema::node::NodeFacts;
 use scrap_schema::operation::Operation;
 use scrap_schema::spec::{FailoverMode, GrainSpec, Policy};
 use scrap_schema::time::Timestamp;
@@ -348,39 +346,13 @@ impl Cluster {
     /// the owners of all files of a grain.
     #[must_use]
     pub fn maps_template_ids(&self) -> bool {
-        self.all_run(DaemonVersion::V0_1_7)
-            && self.members().all(|node| node.offer.lacks_idmap.is_none())
-    }
-
-    /// Returns whether every member can receive snapshots of ordinary directories that contain extended attributes,
-    /// fifos and sockets.
-    #[must_use]
-    pub fn copies_extended_files(&self) -> bool {
-        self.all_run(Feature::ExtendedFiles.since())
+        self.members().all(|node| node.offer.lacks_idmap.is_none())
     }
 
     /// Returns a member that runs an older version.
-    pub(crate) fn outdated_member(&self, version: DaemonVersion) -> Option<&Node> {
-        self.members().find(|node| DaemonVersion::parse(&node.facts.version) < Some(version))
-    }
-
-    /// Returns whether the state lacks some of these facts about a registered node, and all members can store them.
     #[must_use]
-    pub fn lacks_facts(&self, node: NodeId, boot: BootId, facts: &NodeFacts) -> bool {
-        let is_registered = |node: &&Node| node.boot == Some(boot) && node.liveness.is_online();
-        let node = self.nodes.get(&node).filter(is_registered);
-        node.is_some_and(|node| node.facts != self.storable_facts(facts))
-            && self.all_run(DaemonVersion::V0_1_1)
-    }
-
-    /// Returns the part of these facts that all members store.
-    pub(crate) fn storable_facts(&self, facts: &NodeFacts) -> NodeFacts {
-        let mut facts = facts.clone();
-        if !self.all_run(DaemonVersion::V0_1_1) {
-            facts.second_networks.clear();
-        }
-        facts.mac = facts.mac.filter(|_| self.all_run(Feature::WakeWithoutMac.since()));
-        facts
+    pub fn outdated_member(&self, version: DaemonVersion) -> Option<&Node> {
+        self.members().find(|node| DaemonVersion::parse(&node.facts.version) < Some(version))
     }
 
     /// Returns the nodes of the present generation whose daemon has started at least once. All of them except workers

@@ -227,7 +227,7 @@ fn record_backup(
     // The clock may have been ahead for an earlier backup, or may be behind now.
     let of_grain = change.cluster.series.values().filter(|it| it.record.id == record.id);
     let last = of_grain.flat_map(|series| &series.record.backups).map(Backup::order).max();
-    let last = last.filter(|last| *last > backup.time && change.all_run_0_1_6());
+    let last = last.filter(|last| *last > backup.time);
     let sorts_as = last.map(|last| Timestamp(last.0.saturating_add(1)));
     let Some(series) = change.series_of_grain(name, grain) else { return };
     series.requested.take_if(|requested| *requested < job);

@@ -20,7 +20,6 @@ pub(super) fn update_catalog(
     name: &Name,
     changes: &CatalogChanges,
 ) -> Result<(), Refusal> {
-    let all_run_0_1_6 = change.all_run_0_1_6();
     let target = change.target_mut(name)?;
     target.initialized = true;
     // Otherwise its server or another cluster prunes it, and only the loss of a kept backup is unexpected.
@@ -38,7 +37,7 @@ pub(super) fn update_catalog(
             None => change.series_mut(name, *id),
         };
         let Some(backups) = series.map(|series| &mut series.record.backups) else { continue };
-        backups.retain(|known| known.id != backup.id || !all_run_0_1_6);
+        backups.retain(|known| known.id != backup.id);
         backups.push(backup.clone());
         backups.sort_by_key(Backup::order);
     }

@@ -69,9 +69,7 @@ pub(super) fn begin(
     let job = &mut change.target_mut(&source.target)?.job;
     job.take_if(|job| matches!(job.task, Task::Maintain | Task::Verify { .. }));
     change.grain_mut(grain)?.backups.source = Some(source);
-    if change.all_run_0_1_6() {
-        postpone_tests(change)?;
-    }
+    postpone_tests(change)?;
     Ok(Outcome::Operation { operation })
 }
 

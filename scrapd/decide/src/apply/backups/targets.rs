@@ -49,7 +49,7 @@ pub(in crate::apply) fn put(
     require_own_location(change, name, spec)?;
     let word = if before.is_some() { "changed" } else { "created" };
     let is_moved = before.is_some_and(|before| before.spec.location() != spec.location());
-    if is_moved && change.all_run_0_1_6() {
+    if is_moved {
         forget_results(change, name)?;
     }
     let index = change.index;
@@ -109,10 +109,7 @@ fn require_own_location(
     name: &Name,
     spec: &TargetSpec,
 ) -> Result<(), Refusal> {
-    let location = |spec: &TargetSpec| match change.all_run_0_1_6() {
-        true => spec.location().trim_end_matches('/').to_owned(),
-        false => spec.location(),
-    };
+    let location = |spec: &TargetSpec| spec.location().trim_end_matches('/').to_owned();
     let is_same = |other: &TargetSpec| match spec.disks() {
         [] => {
             let on_two_nodes =
@@ -183,9 +180,7 @@ pub(super) fn delete(
     }
     change.cluster.targets.remove(name);
     change.touch(Key::Target(name.clone()));
-    if change.all_run_0_1_6() {
-        change.maintain_possible_copies()?;
-    }
+    change.maintain_possible_copies()?;
     let message = format!("target {name} was removed; the backups on it stay");
     change.emit_warning(EventCode::TargetRemoved, EventSubject::target(name), message);
     Ok(Outcome::Done)

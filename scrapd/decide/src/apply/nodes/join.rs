@@ -45,7 +45,7 @@ pub(in crate::apply) fn form(
         change.touch(Key::Policy(name.clone()));
         change.cluster.policies.insert(name, PolicyState { policy, modified: change.index });
     }
-    // No older daemon can join a cluster that has this field.
+    // A cluster that was formed without this field gets the policy from `apply::versions`.
     if first_id.is_some() {
         crate::apply::sync::add_lossless_policy(change);
     }
@@ -106,7 +106,7 @@ fn add(change: &mut StateChange<'_>, new: &NewNode) -> Result<Outcome, Refusal> 
         spec: NodeSpec::default(),
         worker: false,
         addresses: new.addresses.clone(),
-        // Older members do not store this address, so the registration adds it.
+        // Version 0.1.7 leaves this address out, too. The registration adds it.
         facts: NodeFacts { mac: None, ..new.facts.clone() },
         boot: None,
         seal: None,

@@ -7,7 +7,7 @@ use scrap_schema::snapshot::Purpose;
 use crate::apply::orphans;
 use crate::apply::shared::require_program;
 use crate::apply::snapshots::not_removed;
-use crate::state::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Node, Stage};
+use crate::state::cluster::{Cluster, EpochRejection, Grain, Node, Stage};
 use crate::state::refusal::Refusal;
 use crate::state::rules::{awaited_backup, is_owner_confirmed_stopped};
 
@@ -26,9 +26,7 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
             let Some(owner) = owner else { return wrong("not placed yet") };
             known_target(cluster, *to)?;
             // The owner has confirmed that it cannot begin the epoch and runs nothing of the grain.
-            if grain.epoch_rejection == EpochRejection::Confirmed
-                && cluster.all_run(DaemonVersion::V0_1_1)
-            {
+            if grain.epoch_rejection == EpochRejection::Confirmed {
                 return Ok(());
             }
             match owner.liveness.went_offline() {
@@ -58,8 +56,7 @@ pub(super) fn allowed(cluster: &Cluster, grain: &Grain, work: &Work) -> Result<(
         }
         Work::Promote { .. } => {
             orphans::promotable(cluster, work)?;
-            let is_confirmed = is_owner_confirmed_stopped(cluster, grain)
-                && cluster.all_run(DaemonVersion::V0_1_1);
+            let is_confirmed = is_owner_confirmed_stopped(cluster, grain);
             let is_sure = !grain.is_volume()
                 && owner.is_some_and(|owner| grain.is_verified_stopped_on(&owner.liveness));
             if !is_sure && !is_confirmed {

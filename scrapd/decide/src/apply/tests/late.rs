@@ -162,7 +162,7 @@ fn late_registration_is_refused() {
 }
 
 #[test]
-fn facts_that_old_members_lack_are_recorded_after_their_update() {
+fn repeated_registration_adds_the_facts_that_the_state_lacks() {
     let mut world = TestCluster::nodes(3);
     let (node, boot, new) = (NodeId(2), BootId(7), new_node(2, NodeRole::Data));
     let mut facts = new.facts;
@@ -176,20 +176,12 @@ fn facts_that_old_members_lack_are_recorded_after_their_update() {
         again: false,
         seen,
     };
-    let version = |world: &mut TestCluster, version: &str| {
-        let other = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
-        other.facts.version = version.to_owned();
-    };
-    let known = |world: &TestCluster| world.cluster.nodes[&node].facts.second_networks.len();
-    version(&mut world, "0.1.0");
     let seen = current_index(&world);
     world.apply_ok(register(seen));
+    world.cluster.nodes.get_mut(&node).unwrap().facts.second_networks.clear();
+    assert_eq!(world.apply_ok(register(Some(0))), Outcome::Done);
+    assert_eq!(world.cluster.nodes[&node].facts, facts);
     assert_eq!(world.apply_ok(register(Some(0))), Outcome::Unchanged);
-    assert!(known(&world) == 0 && !world.cluster.lacks_facts(node, boot, &facts));
-    version(&mut world, env!("CARGO_PKG_VERSION"));
-    assert!(world.cluster.lacks_facts(node, boot, &facts));
-    world.apply_ok(register(Some(0)));
-    assert!(known(&world) == 1 && !world.cluster.lacks_facts(node, boot, &facts));
     // This must not register an earlier start again.
     world.apply_ok(Command::SuspectNode { node, boot, last_contact: AT });
     world.apply_refused(register(Some(0)));

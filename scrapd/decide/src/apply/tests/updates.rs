@@ -48,42 +48,37 @@ fn update_is_refused_after_a_concurrent_change() {
     ));
 }
 
-/// Only nodes of version 0.1.0 restart a grain to change its limits.
 #[test]
 fn changed_settings_restart_the_grain_as_previewed() {
     type Change = fn(&mut GrainSpec);
-    let changes: [(&'static str, Change, [bool; 2]); 7] = [
-        ("/spec/command", |spec| set_workload(spec, process("other")), [true, true]),
+    let changes: [(&'static str, Change, bool); 7] = [
+        ("/spec/command", |spec| set_workload(spec, process("other")), true),
         (
             "/spec/env",
             |spec| drop(spec.program_mut().unwrap().env.insert("A".into(), "b".into())),
-            [true, true],
+            true,
         ),
-        ("/spec/resources/memory", |spec| spec.resources.memory = Bytes(9 << 20), [false, true]),
-        ("/spec/resources/cpu", |spec| spec.resources.cpu = MilliCpu(3000), [false, true]),
-        ("/spec/resources/pids", |spec| spec.resources.pids = Some(99), [false, true]),
-        ("/spec/resources/disk", |spec| spec.resources.disk = Bytes(1 << 39), [false, false]),
+        ("/spec/resources/memory", |spec| spec.resources.memory = Bytes(9 << 20), false),
+        ("/spec/resources/cpu", |spec| spec.resources.cpu = MilliCpu(3000), false),
+        ("/spec/resources/pids", |spec| spec.resources.pids = Some(99), false),
+        ("/spec/resources/disk", |spec| spec.resources.disk = Bytes(1 << 39), false),
         (
             "/spec/stop/timeout",
             |spec| spec.program_mut().unwrap().stop.timeout = Span::from_secs(77),
-            [false, false],
+            false,
         ),
     ];
     for (field, change, restarts) in changes {
-        for (version, restarts) in [env!("CARGO_PKG_VERSION"), "0.1.0"].into_iter().zip(restarts) {
-            let mut world = TestCluster::web(&[]);
-            let node = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
-            node.facts.version = version.to_owned();
-            let mut spec = world.grain_state(WEB).spec.clone();
-            change(&mut spec);
-            let causes = restart_causes(&world.cluster, world.grain_state(WEB), &spec);
-            assert_eq!(causes, if restarts { vec![field] } else { Vec::new() }, "{version}");
-            let (labels, annotations, if_index) = (Default::default(), Default::default(), None);
-            let update = Command::UpdateGrain { grain: WEB, if_index, labels, annotations, spec };
-            world.apply_ok(update);
-            let restarting = world.grain_state(WEB).stage == Stage::Restarting { operation: None };
-            assert_eq!(restarting, restarts, "{field} with {version}");
-        }
+        let mut world = TestCluster::web(&[]);
+        let mut spec = world.grain_state(WEB).spec.clone();
+        change(&mut spec);
+        let causes = restart_causes(world.grain_state(WEB), &spec);
+        assert_eq!(causes, if restarts { vec![field] } else { Vec::new() });
+        let (labels, annotations, if_index) = (Default::default(), Default::default(), None);
+        let update = Command::UpdateGrain { grain: WEB, if_index, labels, annotations, spec };
+        world.apply_ok(update);
+        let restarting = world.grain_state(WEB).stage == Stage::Restarting { operation: None };
+        assert_eq!(restarting, restarts, "{field}");
     }
 }
 
@@ -97,7 +92,7 @@ fn change_that_also_starts_or_stops_the_grain_is_previewed_without_a_restart() {
         let mut spec = world.grain_state(WEB).spec.clone();
         spec.set_running(will_run);
         spec.program_mut().unwrap().env.insert("A".to_owned(), "b".to_owned());
-        let causes = restart_causes(&world.cluster, world.grain_state(WEB), &spec);
+        let causes = restart_causes(world.grain_state(WEB), &spec);
         assert_eq!(!causes.is_empty(), restarts, "{is_running} {will_run}");
     }
 }
@@ -171,11 +166,8 @@ fn applied_manifest_has_an_operation_until_the_grain_runs() {
     world.apply_ok(Command::GrainStopped { grain, epoch, at: AT, seen: None });
     let why = "no such program".to_owned();
     world.apply_ok(Command::OperationStuck { grain, operation, node, why });
-    let mut old = world.clone();
     let start = apply(&mut world, "other").map(|(_, work)| work);
     assert_eq!(start, Some(Work::Start { grain: WEB }), "the grain should run and does not");
-    old.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = "0.1.0".to_owned();
-    assert_eq!(apply(&mut old, "other"), None, "older nodes begin no operation");
 }
 
 /// Otherwise the client would get the result of the previous manifest.

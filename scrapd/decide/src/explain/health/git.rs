@@ -41,7 +41,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::apply::proposal_policy::require_versions;
     use crate::explain::health::RaftStatus;
     use crate::fixture::TestCluster;
 
@@ -68,13 +67,5 @@ mod tests {
             let codes: Vec<_> = reasons(&input).iter().map(|it| it.code.to_string()).collect();
             assert_eq!(codes.join(" "), expected);
         }
-    }
-
-    #[test]
-    fn report_is_rejected_beside_an_older_node() {
-        let mut world = TestCluster::nodes(3);
-        assert!(require_versions(&world.cluster, &put()).is_ok());
-        world.cluster.nodes.values_mut().next().unwrap().facts.version = "0.1.6".to_owned();
-        assert!(require_versions(&world.cluster, &put()).is_err());
     }
 }

@@ -4,7 +4,7 @@
 use scrap_schema::unit::Bytes;
 
 use super::input::ViewInput;
-use crate::state::cluster::{DaemonVersion, Grain};
+use crate::state::cluster::Grain;
 
 /// Nodes round the memory of a grain up by at most this number of bytes.
 const MEMORY_ROUNDING: u64 = (1 << 20) - 1;
@@ -18,10 +18,6 @@ pub fn limits_error(input: &ViewInput<'_>, grain: &Grain) -> Option<String> {
         return None;
     }
     let owner = input.cluster.owner_of(grain)?;
-    let version = &owner.facts.version;
-    if DaemonVersion::parse(version) < Some(DaemonVersion::V0_1_1) {
-        return Some(format!("scrapd {version} on node {} limits only containers", owner.name));
-    }
     let of_node = input.observed.nodes.get(&owner.id).and_then(|report| report.limits.clone());
     of_node.or_else(|| input.run_report(grain)?.limits_error.clone())
 }

@@ -323,13 +323,11 @@ fn report_of_a_node_that_never_ran_the_grain_is_ignored() {
 }
 
 #[test]
-fn records_begin_when_the_last_member_is_upgraded() {
+fn records_begin_at_a_registration_when_the_state_has_none() {
     let mut state = TestCluster::nodes(3);
     let old = state.cluster.nodes[&NodeId(3)].clone();
-    state.cluster.nodes.get_mut(&old.id).unwrap().facts.version = "0.1.5".to_owned();
     state.grain(WEB, "web", 1, &[2]);
-    state.fence(2);
-    assert!(state.cluster.outages.is_empty());
+    state.cluster.outages.clear();
     state.now.wall = at(70);
     state.apply_ok(registration(old.id, BootId(2), old.addresses, old.facts));
     assert_eq!(state.cluster.outages[&WEB].since, at(70));

@@ -92,9 +92,7 @@ fn built_in_policies_accept_every_copy_on_schedule() {
 }
 
 #[test]
-fn limit_of_the_loss_is_longer_while_an_older_version_can_lead() {
-    let mut cluster = with_preset(Preset::Calm);
+fn standard_copy_lacks_at_most_a_minute_with_the_calm_preset() {
+    let cluster = with_preset(Preset::Calm);
     assert_eq!(lacks_at_most(&cluster, &Policy::standard()), Span::from_secs(60));
-    cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = "0.1.5".to_owned();
-    assert_eq!(lacks_at_most(&cluster, &Policy::standard()), Span::from_ms(62_500));
 }

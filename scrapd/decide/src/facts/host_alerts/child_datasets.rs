@@ -7,7 +7,7 @@ use scrap_schema::id::{GrainId, NodeId};
 use scrap_schema::node::ChildDatasets;
 use scrap_schema::unit::Bytes;
 
-use crate::state::cluster::{Cluster, DaemonVersion, Grain};
+use crate::state::cluster::{Cluster, Grain};
 
 /// Returns the reports that the replicated state lacks. `found` contains what is on this node now.
 #[must_use]
@@ -16,8 +16,7 @@ pub fn child_dataset_reports(
     cluster: &Cluster,
     found: &BTreeMap<GrainId, ChildDatasets>,
 ) -> Vec<Command> {
-    // Nodes of older versions cannot read such an entry.
-    if !cluster.all_run(DaemonVersion::V0_1_1) || !cluster.nodes.contains_key(&me) {
+    if !cluster.nodes.contains_key(&me) {
         return Vec::new();
     }
     let report = |grain: &Grain| {
@@ -85,13 +84,5 @@ mod tests {
             let expected = if is_reported { vec![report] } else { Vec::new() };
             assert_eq!(reports, expected, "{case}");
         }
-    }
-
-    #[test]
-    fn older_nodes_get_no_reports_of_child_datasets() {
-        let mut world = TestCluster::web(&[2]);
-        let found = BTreeMap::from([(WEB, database(100))]);
-        world.cluster.nodes.get_mut(&NodeId(2)).unwrap().facts.version = "0.1.0".to_owned();
-        assert_eq!(child_dataset_reports(NodeId(1), &world.cluster, &found), []);
     }
 }

@@ -44,7 +44,7 @@ pub struct NodeReport {
     pub apps: Option<String>,
     /// Why it cannot run grains with synchronous replication.
     pub sync: Option<String>,
-    /// Why it cannot limit the resources of programs. `None`: it can, or its version limits containers only.
+    /// Why it cannot limit the resources of programs. `None`: it can.
     pub limits: Option<String>,
     /// When the previous run of its daemon ended, if it ended cleanly.
     pub previous_run_end: Option<Timestamp>,

@@ -162,7 +162,6 @@ fn reports_to_an_earlier_leader_are_ignored() {
     assert!(!world.observed.record_renewal(&renewal, Some(boot), world.now));
     assert_eq!(world.observed.report(node, WEB), None);
     assert_eq!(world.observed.nodes[&node].last, world.now.boot, "the node is alive");
-    // Nodes of version 0.1 do not state the term.
     for term in [Some(7), None] {
         renewal.term = term;
         assert!(world.observed.record_renewal(&renewal, Some(boot), world.now));

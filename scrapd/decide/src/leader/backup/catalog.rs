@@ -10,7 +10,7 @@ use scrap_schema::snapshot::Guid;
 use scrap_schema::time::Timestamp;
 
 use super::retention::expired;
-use crate::state::cluster::{Cluster, DaemonVersion, TargetState};
+use crate::state::cluster::{Cluster, TargetState};
 use crate::state::rules::{awaited_backup, grain_of_series, policy_for};
 
 /// The content of a target.
@@ -49,8 +49,6 @@ pub fn reconcile(
 ) -> CatalogChanges {
     let mut changes = CatalogChanges::default();
     let Some(target) = cluster.targets.get(name) else { return changes };
-    // Older versions can only add backups to series that they have.
-    let all_run_0_1_6 = cluster.all_run(DaemonVersion::V0_1_6);
     let mut all: BTreeMap<GrainId, Vec<Backup>> = BTreeMap::new();
     for ((_, id), series) in cluster.series.iter().filter(|((of, _), _)| of == name) {
         let backups = all.entry(*id).or_default();
@@ -60,15 +58,13 @@ pub fn reconcile(
                 changes.missing.push(known.id);
                 continue;
             };
-            changes
-                .found
-                .extend((all_run_0_1_6 && present != *known).then(|| (*id, present.clone())));
+            changes.found.extend((present != *known).then(|| (*id, present.clone())));
             backups.push(present);
         }
     }
     let mut listed = listed(cluster);
     for (id, stored) in content.stored {
-        let mut records = content.described.iter().filter(|it| it.id == *id && all_run_0_1_6);
+        let mut records = content.described.iter().filter(|it| it.id == *id);
         let record = records.clone().next();
         let described = records.find_map(|it| it.backups.iter().find(|it| it.id == stored.id));
         let has_series = all.contains_key(id) || grain_of_series(cluster, *id).is_some();

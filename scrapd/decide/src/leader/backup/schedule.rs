@@ -9,7 +9,7 @@ use scrap_schema::spec::BackupPolicy;
 use scrap_schema::time::Timestamp;
 use scrap_schema::unit::Span;
 
-use crate::state::cluster::{Cluster, DaemonVersion, Grain, Series, TargetState};
+use crate::state::cluster::{Cluster, Grain, Series, TargetState};
 use crate::state::rules::{awaited_backup, node_of_target, policy_for, series_id};
 
 /// How long a migration or a failover delays new jobs. One that is stuck must not stop all backups.
@@ -154,12 +154,9 @@ impl<'a> Scheduled<'a> {
         let plugged_in = self.target.disk.as_ref().map(|disk| disk.since);
         let plugged_in = plugged_in.filter(|since| *since <= self.now);
         let required = plugged_in.max(Some(last_slot(self.policy, self.now)));
-        let made = self.series.into_iter().flat_map(Series::backups).rev();
-        let made = made.filter(|it| it.disk.as_ref() == self.target.disk_name());
-        let mut times = made.map(|it| plausible(it.time, self.now));
-        // Older versions sort the catalog by time, so a backup from the future stays at its end.
-        let is_in_order = self.cluster.all_run(DaemonVersion::V0_1_6);
-        let last = times.find(|time| is_in_order || time.is_some()).flatten();
+        let mut made = self.series.into_iter().flat_map(Series::backups).rev();
+        let last = made.find(|it| it.disk.as_ref() == self.target.disk_name());
+        let last = last.and_then(|it| plausible(it.time, self.now));
         // Only a backup that succeeds ends a failure, even if the schedule needs none.
         let failure = self.series.and_then(|series| series.failure.as_ref());
         let is_due = on_schedule
@@ -202,8 +199,7 @@ fn verification(
     let is_due = is_due(last.and_then(|it| it.at), target.spec.verification_interval(), now)
         && may_retry(last.and_then(|it| it.failure.as_ref()), now)
         && target.disk.as_ref().map_or(target.failure.is_none(), |it| it.released.is_none())
-        && backups.any(|it| it.disk.as_ref() == target.disk_name())
-        && cluster.all_run(DaemonVersion::V0_1_6);
+        && backups.any(|it| it.disk.as_ref() == target.disk_name());
     if !is_due && target.verify_requested.is_none() {
         return None;
     }

@@ -12,7 +12,7 @@ use crate::facts::freshness;
 use crate::leader::plan::PlannerInput;
 use crate::mutant::{self, Mutant};
 use crate::placement::can_run;
-use crate::state::cluster::{DaemonVersion, EpochRejection, Grain, Liveness, Node};
+use crate::state::cluster::{EpochRejection, Grain, Liveness, Node};
 use crate::state::rules::UNKNOWN_LOSS;
 
 /// A copy that can be promoted.
@@ -160,12 +160,10 @@ pub(crate) fn lag(view: PlannerInput<'_>, grain: &Grain, node: NodeId) -> Option
 }
 
 /// Returns whether the log guarantees that a copy is in step: the grain ran under the lease, and the copy has at least
-/// the snapshot from which the present epoch started and has not been behind since. Leaders of version 0.1.0 do not
-/// record every copy that is behind.
+/// the snapshot from which the present epoch started and has not been behind since.
 fn in_step(view: PlannerInput<'_>, grain: &Grain, node: NodeId, head: &Snapshot) -> bool {
     let is_copy = grain.standbys.contains(&node) && !grain.pinned_copy_bases.contains_key(&node);
-    let is_recorded = view.cluster.all_run(DaemonVersion::V0_1_1);
-    view.cluster.is_armed(grain) && has_begun(grain, head) && is_copy && is_recorded
+    view.cluster.is_armed(grain) && has_begun(grain, head) && is_copy
 }
 
 /// Returns whether a snapshot belongs to the present epoch, or is the one from which it started. An epoch without a

@@ -139,23 +139,18 @@ fn migration_rolls_back_once_when_grain_fails_on_both_nodes() {
 /// No client gets an answer from the first stop until the grain runs again where it was.
 #[test]
 fn rollback_downtime_includes_time_on_target() {
-    for (version, is_whole) in [(env!("CARGO_PKG_VERSION"), true), ("0.1.0", false)] {
-        let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
-        let node = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
-        node.facts.version = version.to_owned();
-        let (grain, first_stop) = (WEB, world.now.wall - Span::from_secs(1));
-        wait(&mut world, 60);
-        world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation, why: None });
-        hand_over(&mut world, operation, 2, 1);
-        let (epoch, at) = (Epoch(3), world.now.wall);
-        world.apply_ok(Command::GrainStarted { grain, epoch, at, seen: None });
-        world.apply_ok(Command::EndMigration { grain, epoch, operation });
-        let summary = &world.cluster.operations[&operation].summary;
-        let since = if is_whole { first_stop } else { Timestamp(1) };
-        assert_eq!(summary.downtime_ms, Some(at.since(since).ms()), "{version}");
-        let message = "grain web did not start on n2 and moved back to n1; nothing is lost";
-        assert_eq!(summary.message, message);
-    }
+    let (mut world, operation) = starting_on_target(Work::Migrate { grain: WEB, to: None });
+    let (grain, first_stop) = (WEB, world.now.wall - Span::from_secs(1));
+    wait(&mut world, 60);
+    world.apply_ok(Command::RollBackMigration { grain, epoch: Epoch(2), operation, why: None });
+    hand_over(&mut world, operation, 2, 1);
+    let (epoch, at) = (Epoch(3), world.now.wall);
+    world.apply_ok(Command::GrainStarted { grain, epoch, at, seen: None });
+    world.apply_ok(Command::EndMigration { grain, epoch, operation });
+    let summary = &world.cluster.operations[&operation].summary;
+    assert_eq!(summary.downtime_ms, Some(at.since(first_stop).ms()));
+    let message = "grain web did not start on n2 and moved back to n1; nothing is lost";
+    assert_eq!(summary.message, message);
 }
 
 #[test]

@@ -365,7 +365,7 @@ fn discard_removes_only_the_entry_if_the_data_are_gone() {
     for (reported_after_ms, orphans, is_lost) in [
         (1_000, Some(BTreeSet::new()), true),
         (1_000, Some(present), false),
-        // The daemon has an earlier version.
+        // The orphans of the node are unknown.
         (1_000, None, false),
         // The report was sent before the node had the orphan.
         (0, Some(BTreeSet::new()), false),

@@ -10,7 +10,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::context::{GrainContext, last_state};
 use crate::node::prepare_update::awaited_snapshot;
 use crate::node::reports::requested_snapshot;
-use crate::state::cluster::{DaemonVersion, Stage};
+use crate::state::cluster::Stage;
 use crate::state::rules::awaited_backup;
 
 /// Plans the snapshots of the writable dataset of the present epoch: for a hand-over, a restore or a user.
@@ -82,8 +82,7 @@ fn restore(
     let is_backup = awaited_backup(context.grain).is_some();
     let exists = is_backup || data.snapshots.iter().any(|known| known.guid == snapshot);
     // The log has to name the state before the restore first. Otherwise it would be pruned if the restore does not end.
-    let is_listed = context.grain.snapshots.iter().any(|known| known.guid == before.guid)
-        || !context.cluster.all_run(DaemonVersion::V0_1_1);
+    let is_listed = context.grain.snapshots.iter().any(|known| known.guid == before.guid);
     if exists && is_listed {
         return Some(match is_backup {
             true => HostAction::LoadBackup { grain, epoch, before: Some(before.guid) },

@@ -76,16 +76,6 @@ fn service_is_restarted_once_before_the_grain() {
 }
 
 #[test]
-fn restart_is_not_recorded_while_a_member_is_too_old() {
-    let (mut world, facts) = failing();
-    let old = world.cluster.nodes.get_mut(&NodeId(3)).unwrap();
-    old.facts.version = "0.1.0".to_owned();
-    apply_reports(&mut world, &facts);
-    assert_eq!(recorded_restart(&world), None);
-    assert_eq!(orders(&world, 1, &facts), [RESTART_SERVICE]);
-}
-
-#[test]
 fn restart_is_recorded_once_although_the_clock_was_set_back() {
     let (mut world, mut facts) = failing();
     apply_reports(&mut world, &facts);

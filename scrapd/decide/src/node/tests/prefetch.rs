@@ -62,10 +62,6 @@ fn fail(host: &mut HostFacts, template: TemplateId, attempts: u32) {
     host.failed.insert(ActionLock::Template(template), failure);
 }
 
-fn run_old_version(world: &mut TestCluster) {
-    world.cluster.nodes.get_mut(&NodeId(2)).unwrap().facts.version = "0.1.0".to_owned();
-}
-
 fn occupy(host: &mut HostFacts, lock: ActionLock) {
     host.busy.insert(lock);
 }
@@ -74,7 +70,7 @@ type Change = fn(&mut TestCluster, &mut HostFacts);
 
 #[test]
 fn node_fetches_templates_that_it_could_need() {
-    let cases: [(&str, Change, bool); 18] = [
+    let cases: [(&str, Change, bool); 17] = [
         ("nothing speaks against it", |_, _| (), true),
         ("the state of the storage is unknown", |_, host| host.pool = None, false),
         ("little space", |_, host| host.pool = pool(PoolState::Online, 4_999), false),
@@ -89,7 +85,6 @@ fn node_fetches_templates_that_it_could_need() {
         ("a cordoned node", |world, _| me(world).spec.cordoned = true, false),
         ("a drained node", |world, _| me(world).drain = Some(OperationId(1)), false),
         ("no node that has it is online", |world, _| world.fence(3), false),
-        ("a node of version 0.1.0", |world, _| run_old_version(world), false),
         ("some failed transfers", |_, host| fail(host, DEBIAN, 9), true),
         ("many failed transfers", |_, host| fail(host, DEBIAN, 10), false),
         ("it is here", |_, host| host.templates = [(DEBIAN, guid(DEBIAN))].into(), false),

@@ -7,7 +7,7 @@ use scrap_schema::spec::Policy;
 use scrap_schema::unit::Span;
 
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{Cluster, DaemonVersion, EpochRejection, Grain, Liveness};
+use crate::state::cluster::{Cluster, EpochRejection, Grain, Liveness};
 
 /// The loss of a copy whose age is unknown, because the clocks of the nodes disagree. It is far above the limits of
 /// policies, so that an operator decides.
@@ -71,7 +71,7 @@ pub(crate) fn is_owner_confirmed_off(cluster: &Cluster, grain: &Grain) -> bool {
     requested_failover_of(cluster, grain).is_some_and(|operation| {
         matches!(operation.work, Work::Failover { owner_is_off: true, .. })
             && !operation.state.is_final()
-            && !(has_changed_owner(operation) && cluster.all_run(DaemonVersion::V0_1_1))
+            && !has_changed_owner(operation)
     })
 }
 

@@ -5,7 +5,7 @@ use scrap_schema::operation::{Operation, Phase, Work};
 use scrap_schema::time::Timestamp;
 
 use super::start_obstacle;
-use crate::state::cluster::{Cluster, DaemonVersion, Grain, Stage};
+use crate::state::cluster::{Cluster, Grain, Stage};
 
 /// Checks whether an operation can still be cancelled.
 ///
@@ -59,9 +59,7 @@ pub(crate) fn stopped_since(
     migration: OperationId,
     stopping: Timestamp,
 ) -> Timestamp {
-    // Version 0.1.0 counts only the last stop, and every node must have the same state.
-    let goes_back =
-        grain.rolled_back_by == Some(migration) && cluster.all_run(DaemonVersion::V0_1_1);
+    let goes_back = grain.rolled_back_by == Some(migration);
     let phases = cluster.operations.get(&migration).map(|operation| operation.phases.as_slice());
     let mut phases = phases.filter(|_| goes_back).unwrap_or_default().iter();
     phases.find(|record| record.phase == Phase::Stop).map_or(stopping, |record| record.began)

@@ -3,7 +3,7 @@
 use scrap_schema::id::{GrainId, OperationId};
 use scrap_schema::operation::Work;
 
-use crate::state::cluster::{Cluster, DaemonVersion, Orphan, OrphanKey};
+use crate::state::cluster::{Cluster, Orphan, OrphanKey};
 
 /// Returns the orphan that an operation concerns, if there is one.
 #[must_use]
@@ -49,8 +49,7 @@ pub fn orphan_gone_with(cluster: &Cluster, orphan: &Orphan) -> Option<(String, &
     }
     let node = cluster.nodes.get(&orphan.key.node)?;
     let why = "was excluded when the cluster was recovered";
-    let is_gone = cluster.is_stale_generation(node) && cluster.all_run(DaemonVersion::V0_1_1);
-    is_gone.then(|| (node.name.to_string(), why))
+    cluster.is_stale_generation(node).then(|| (node.name.to_string(), why))
 }
 
 /// Returns whether a member of the cluster has reported the same data as an orphan of its own.
@@ -61,7 +60,7 @@ pub fn orphan_is_elsewhere(cluster: &Cluster, orphan: &Orphan) -> bool {
             && is_same_orphan(other, orphan)
             && orphan_gone_with(cluster, other).is_none()
     };
-    cluster.all_run(DaemonVersion::V0_1_1) && cluster.orphans.values().any(is_other)
+    cluster.orphans.values().any(is_other)
 }
 
 /// Returns whether two entries describe the same data. A snapshot has the same guid on every node.

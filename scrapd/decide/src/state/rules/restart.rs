@@ -1,17 +1,12 @@
 //! Determines which changes of a grain's spec need a restart, and which apply while the grain runs.
 
-use scrap_schema::feature::Feature;
 use scrap_schema::spec::{GrainSpec, Program, ProxySpec, Resources, Workload};
 
-use crate::state::cluster::{Cluster, Grain};
+use crate::state::cluster::Grain;
 
 /// Returns the fields of a new spec that the running program gets only when it is started again, as JSON pointers.
 /// Returns nothing if no program with the present spec can be running.
-pub(crate) fn changes_needing_restart(
-    cluster: &Cluster,
-    grain: &Grain,
-    new: &GrainSpec,
-) -> Vec<&'static str> {
+pub(crate) fn changes_needing_restart(grain: &Grain, new: &GrainSpec) -> Vec<&'static str> {
     // Without data the grain has not been started. If it has data and has not answered yet, it may have been started
     // with the old settings.
     let will_run = new.program().running && grain.trashed_until.is_none();
@@ -43,9 +38,7 @@ pub(crate) fn changes_needing_restart(
         Workload::Application { app, program: _ } => (Some(app), &[]),
         Workload::Volume { pool: _, adopt: _ } => (None, &[]),
     };
-    let Resources { cpu, memory, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
-    // Nodes of version 0.1.0 set these limits only when a grain starts.
-    let has_fixed_limits = !cluster.all_run(Feature::LiveLimits.since());
+    let Resources { cpu: _, memory: _, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
     // The other settings of the proxy are part of its routes.
     let acme = |proxy: &Option<ProxySpec>| proxy.as_ref().map(|it| it.acme.clone());
     let changes = [
@@ -60,9 +53,6 @@ pub(crate) fn changes_needing_restart(
         ("/spec/proxy/acme", acme(&program.proxy) != acme(proxy)),
         // A tunnel ends only with its container, so that none can remain while the daemon is down.
         ("/spec/tunnel", program.tunnel.is_some() && tunnel.is_none()),
-        ("/spec/resources/cpu", has_fixed_limits && old.resources.cpu != *cpu),
-        ("/spec/resources/memory", has_fixed_limits && old.resources.memory != *memory),
-        ("/spec/resources/pids", has_fixed_limits && old.pids() != new.pids()),
     ];
     changes.into_iter().filter(|(_, restarts)| *restarts).map(|(field, _)| field).collect()
 }

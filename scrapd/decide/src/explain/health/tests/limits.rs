@@ -20,9 +20,6 @@ fn limits_that_do_not_apply_are_explained() {
     let web = world.state.cluster.grains.get_mut(&WEB).unwrap();
     web.spec.resources.memory = Bytes(1 << 30);
     assert_eq!(error(&world), no_rights);
-    world.state.cluster.nodes.get_mut(&NodeId(1)).unwrap().facts.version = "0.1.0".to_owned();
-    let old = Some("scrapd 0.1.0 on node n1 limits only containers".to_owned());
-    assert_eq!(error(&world), old);
 }
 
 #[test]

@@ -95,11 +95,6 @@ fn grain_fails_over_within_loss_limit_when_owner_lost_its_data() {
     let prompt = world.cluster.policies.get_mut(&"prompt".parse().unwrap()).unwrap();
     prompt.policy.failover.max_data_loss = Span::from_secs(30);
     assert!(choice(&mut world).contains("would lose 39 s"), "{}", choice(&mut world));
-    // A node of the first version refuses the request of the operator, so in a mixed cluster all nodes have to refuse
-    // it.
-    let mut mixed = world.clone();
-    mixed.cluster.nodes.get_mut(&NodeId(3)).unwrap().facts.version = "0.1.0".to_owned();
-    assert!(matches!(mixed.apply_refused(start(&ask)), Refusal::OwnerAlive { .. }));
     let accept_loss = Some(Span::from_secs(60));
     world.apply_ok(start(&Work::Failover { grain, to: None, accept_loss, owner_is_off: false }));
     assert_eq!(choice(&mut world), "n3 from 109, loses 38 s");
