@@ -49,6 +49,7 @@ use scrap_schema::kind;
 use settings::{kinds, notifiers, routes, secrets};
 use workloads::{catalogue, grains, images, manifests, names, operations, templates, volumes};
 
+pub use browser::manual::MANUAL;
 pub use request::daemon::Daemon;
 pub use server::limits::ClientLimits;
 pub(crate) use server::limits::client_prefix;

@@ -1,4 +1,4 @@
-//! The program `scrapd`. All code is in the library.
+//! The program `scrapd`: the library and the manual.
 #![forbid(unsafe_code)]
 
 use std::process::ExitCode;
@@ -9,5 +9,6 @@ use clap::Parser as _;
 use tikv_jemalloc_sys as _;
 
 fn main() -> ExitCode {
+    scrapd::api::MANUAL.get_or_init(|| include_dir::include_dir!("$CARGO_MANIFEST_DIR/../docs"));
     scrapd::cli::main(scrapd::cli::args::Cli::parse())
 }

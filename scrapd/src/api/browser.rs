@@ -6,7 +6,7 @@
 mod cookie;
 mod files;
 mod header_text;
-mod manual;
+pub(super) mod manual;
 pub(super) mod passkeys;
 pub(super) mod session;
 mod socket;

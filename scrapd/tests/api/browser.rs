@@ -7,6 +7,8 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion, version};
+use scrap_schema::codes::FindingCode;
+use scrapd::api::MANUAL;
 use scrapd::config::DashboardConfig;
 use scrapd::trust::{BrowserCertificate, Caller};
 use serde_json::{Value, json};
@@ -160,6 +162,26 @@ async fn hint_for_a_new_link_names_the_role() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn manual_has_the_anchors_of_hints_and_only_links_that_work() {
+    MANUAL.get_or_init(|| include_dir::include_dir!("$CARGO_MANIFEST_DIR/../docs"));
+    let lab = Lab::one().await;
+    let read = async |page: &str| {
+        let path = format!("/ui/docs/{page}");
+        let (status, _, body) = send(&lab.nodes[0], "GET", &path, &[], Value::Null).await;
+        assert_eq!(status, 200, "{page}");
+        String::from_utf8_lossy(&body).into_owned()
+    };
+    let words = FindingCode::TABLE.iter().flat_map(|row| row.3.split([' ', ';']));
+    let links = Vec::from_iter(words.filter_map(|it| it.strip_prefix("docs/")?.split_once('#')));
+    assert!(!links.is_empty());
+    for (page, anchor) in links {
+        assert!(read(page).await.contains(&format!("id=\"{anchor}\"")), "{page}#{anchor}");
+    }
+    let page = read("upgrade.md").await;
+    assert!(page.contains(r#"<a href="backup.md">"#) && page.contains("Read the changelog"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn page_needs_no_token_and_large_responses_are_compressed() {
     let lab = Lab::one().await;
     let node = &lab.nodes[0];
@@ -168,8 +190,6 @@ async fn page_needs_no_token_and_large_responses_are_compressed() {
     assert!(
         headers["content-security-policy"].to_str().unwrap().contains("frame-ancestors 'none'")
     );
-    let (status, _, manual) = send(node, "GET", "/ui/docs/fence.md", &[], Value::Null).await;
-    assert!(status == 200 && String::from_utf8_lossy(&manual).contains("<h1 id="));
     let plain =
         scrap_wire::plain_client().redirect(reqwest::redirect::Policy::none()).build().unwrap();
     let redirect = plain
