@@ -42,6 +42,8 @@ pub(crate) mod statistics;
 pub mod store;
 mod succession;
 mod types;
+mod upgrade;
+mod versions;
 mod wire;
 
 pub use error::{FormError, MembersError, NotLeader, ProposeError, RaftOpenError};

@@ -32,6 +32,12 @@ pub enum RaftOpenError {
     /// The clients for other nodes cannot be created.
     #[error("cannot create the clients for other nodes")]
     Trust(#[from] TrustError),
+    /// The log cannot be replaced by a snapshot.
+    #[error("cannot compact the log after the upgrade")]
+    Compaction(#[source] std::io::Error),
+    /// Another node runs, and the cluster has a version that is too old.
+    #[error("cannot join the other nodes: {0}")]
+    TooOld(String),
     /// `openraft` rejects the stored log.
     #[error("cannot start the consensus with the stored log: {0}")]
     Start(String),

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use scrap_schema::id::ClusterId;
 use tokio::sync::watch;
 
-use super::wire;
+use super::{versions, wire};
 
 /// Instructions for the operator of a node that was left behind.
 const JOIN_AGAIN: &str =
@@ -72,7 +72,7 @@ impl Generation {
         }
     }
 
-    /// Returns the headers with the cluster and the generation of this node, for its calls and its answers.
+    /// Returns the headers with the cluster, the generation and the version of this node, for its calls and its answers.
     pub(super) fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         // An id is always valid in a header.
@@ -80,6 +80,7 @@ impl Generation {
             headers.insert(wire::CLUSTER, cluster);
         }
         headers.insert(wire::GENERATION, HeaderValue::from(self.current));
+        headers.insert(wire::VERSION, HeaderValue::from_static(versions::VERSION));
         headers
     }
 
@@ -103,7 +104,7 @@ impl Generation {
     }
 }
 
-/// Returns the generation in the headers. Versions that do not send one support only the first generation.
+/// Returns the generation in the headers.
 fn number(headers: &HeaderMap) -> u64 {
     text(headers, wire::GENERATION).parse().unwrap_or_default()
 }

@@ -49,6 +49,8 @@ pub(super) struct ConsensusInner {
     /// Whether a cluster was formed here before this start.
     pub(super) formed: bool,
     pub(super) closing: AtomicBool,
+    /// Locked while this node requests the state of the leader.
+    pub(super) state_request: tokio::sync::Mutex<()>,
 }
 
 /// The present leader, as far as this node knows. [`Consensus::confirm_leadership`] confirms it.

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ use super::store::{
 use super::types::{
     ApplyResponse, Committed, LogEntry, LogId, Membership, RaftSnapshot, SnapshotMeta, Types,
 };
+use super::versions::old_member;
 
 /// Number of log indexes whose hash is kept.
 const HASHES_KEPT: usize = 4_096;
@@ -51,6 +53,8 @@ pub(crate) struct Published {
     pub(crate) events: broadcast::Sender<Arc<Vec<Event>>>,
     /// The number of the snapshots that were begun. It is locked while one is built.
     pub(crate) snapshots: tokio::sync::Mutex<u64>,
+    /// Whether a state in this process has had a member that is too old for the rules of `apply`.
+    pub(super) has_old_data: AtomicBool,
     hashes: RwLock<Hashes>,
     statistics: Mutex<Statistics>,
 }
@@ -144,6 +148,7 @@ impl StateMachine {
             applied: watch::Sender::new(0),
             events: broadcast::Sender::new(EVENTS_WAITING),
             snapshots: tokio::sync::Mutex::default(),
+            has_old_data: AtomicBool::new(false),
             hashes: RwLock::default(),
             statistics: Mutex::default(),
         });
@@ -205,6 +210,7 @@ impl StateMachine {
         self.rows = stored.hashes;
         let mut cluster = stored.cluster;
         cluster.index = position.last_log_id.map_or(0, |applied| applied.index);
+        self.published.has_old_data.fetch_or(old_member(&cluster).is_some(), Ordering::SeqCst);
         *self.published.cluster.write().unwrap_or_else(PoisonError::into_inner) = cluster;
         if let Some(applied) = position.last_log_id {
             self.publish(&[(applied.index, self.hash)]);
@@ -262,6 +268,18 @@ impl StateMachine {
         batch.hashes.push((index, self.hash));
         batch.replies.extend(responder.map(|responder| (responder, reply)));
         Ok(())
+    }
+
+    /// Fails if the log has introduced a member that is too old. The next entries would need the rules of its version.
+    fn check_versions(&self) -> io::Result<()> {
+        if self.published.has_old_data.load(Ordering::SeqCst) {
+            return Ok(());
+        }
+        let hint = "upgrade the other nodes to this version, and add this node again: docs/upgrade.md#older-versions";
+        match self.published.read(old_member) {
+            Some(cause) => Err(io::Error::other(format!("in the log, {cause}\n  hint: {hint}"))),
+            None => Ok(()),
+        }
     }
 
     /// Advances the index of the state for an entry without a proposal.
@@ -332,6 +350,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut batch = Batch::default();
         while let Some((entry, responder)) = entries.try_next().await? {
             self.apply_entry(entry, responder, &mut batch).map_err(io::Error::other)?;
+            self.check_versions()?;
         }
         if batch.hashes.is_empty() {
             return Ok(());

@@ -35,6 +35,7 @@ use super::messages;
 use super::piggyback::skip_bare_commits;
 use super::settings::{RaftSettings, Timers};
 use super::types::{RaftSnapshot, Types, Vote};
+use super::versions;
 use super::wire::{self, KnownAddresses, ProposalAttempt, SnapshotHead};
 use crate::trust::{TrustError, certified_generation, certified_node, is_locked_alert};
 
@@ -60,6 +61,9 @@ pub(crate) enum CallError {
     /// The other node rejected the call.
     #[error("{node} answered {status}: {text}")]
     Refused { node: String, status: u16, text: String },
+    /// The answer of the other node does not count.
+    #[error("{node} needs an upgrade: {why}")]
+    TooOld { node: String, why: String },
     /// The snapshot cannot be read, or its stream has stalled.
     #[error("cannot send a snapshot to {node}")]
     Snapshot {
@@ -77,7 +81,7 @@ impl CallError {
             Self::Http { source, .. } => source.is_connect() || source.is_builder(),
             // These are the answers of the checks before the routes, so the call was not processed.
             Self::Refused { status, .. } => *status == 421 || *status == 404,
-            Self::Snapshot { .. } => false,
+            Self::TooOld { .. } | Self::Snapshot { .. } => false,
         }
     }
 }
@@ -245,6 +249,18 @@ impl RaftPeers {
         answers.into_iter().filter(|(_, answers)| *answers).map(|(node, _)| node).collect()
     }
 
+    /// Returns why this node cannot run beside one of the nodes that answer.
+    pub(super) async fn find_old_peer(&self) -> Option<String> {
+        self.published.read(versions::old_member)?;
+        let requests = self.other_nodes().into_iter().map(|node| async move {
+            let url = self.url(node, None, wire::HELLO).ok()?;
+            let request = self.post(&self.others, node, &url).timeout(self.timers.rpc).json(&());
+            let answer = request.send().await.ok()?;
+            self.published.read(|cluster| versions::refusal(cluster, answer.headers()))
+        });
+        join_all(requests).await.into_iter().flatten().next()
+    }
+
     /// Returns whether nothing accepts connections at the address of a node. Then its daemon has ended, or its machine
     /// has no power or no network. The kernel also accepts connections for a daemon that hangs.
     pub(super) async fn refuses_connections(&self, node: NodeId) -> bool {
@@ -283,6 +299,47 @@ impl RaftPeers {
         self.call(voter, url, &candidate, limit).await
     }
 
+    /// Asks the leader to send its state as a snapshot.
+    pub(super) async fn request_state(&self, leader: NodeId) -> Result<(), CallError> {
+        let url = self.url(leader, None, wire::STATE)?;
+        self.call(leader, url, &(), self.timers.snapshot_install).await
+    }
+
+    /// Sends a snapshot. `fallback` is the address of the node in the membership.
+    pub(super) async fn send_snapshot(
+        &self,
+        node: NodeId,
+        fallback: Option<&str>,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+    ) -> Result<messages::SnapshotResponse, CallError> {
+        let fail = |source| CallError::Snapshot { node: self.describe(node), source };
+        let url = self.url(node, fallback, wire::SNAPSHOT)?;
+        let file = tokio::fs::File::open(&snapshot.snapshot).await.map_err(fail)?;
+        let bytes = file.metadata().await.map_err(fail)?.len();
+        let head = serde_json::to_vec(&SnapshotHead { vote, meta: snapshot.meta, bytes })
+            .map_err(|error| fail(error.into()))?;
+        let length = u32::try_from(head.len()).map_err(|error| fail(io::Error::other(error)))?;
+        let first = [length.to_be_bytes().as_slice(), &head].concat();
+        let total = first.len() as u64 + bytes;
+        let moved = Arc::new(AtomicU64::new(0));
+        let count = Arc::clone(&moved);
+        let parts = stream::once(async { Ok(Bytes::from(first)) })
+            .chain(tokio_util::io::ReaderStream::with_capacity(file, CHUNK))
+            .inspect_ok(move |part: &Bytes| {
+                count.fetch_add(part.len() as u64, Ordering::Relaxed);
+            });
+        let body = reqwest::Body::wrap_stream(parts);
+        let sent = self.post(&self.client, node, &url).body(body).send();
+        let exchange = async { self.answer(node, sent.await).await };
+        tokio::select! {
+            answer = exchange => answer,
+            () = wait_until_stalled(&moved, total, &self.timers) => {
+                Err(fail(io::Error::new(io::ErrorKind::TimedOut, "the transfer has stalled")))
+            }
+        }
+    }
+
     async fn answer<A: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -297,6 +354,9 @@ impl RaftPeers {
         let response = sent.map_err(http)?;
         self.record_headers(node, &response);
         let status = response.status();
+        if let Some(why) = self.published.read(|it| versions::refusal(it, response.headers())) {
+            return Err(CallError::TooOld { node: self.describe(node), why });
+        }
         if status.is_success() {
             return response.json().await.map_err(http);
         }
@@ -346,39 +406,6 @@ impl Peer {
         let task = tokio::spawn(async move { peers.answer(node, request.send().await).await });
         let answer = task.await.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
         answer.map_err(unreachable_error)
-    }
-
-    async fn send_snapshot(
-        &self,
-        vote: Vote,
-        snapshot: RaftSnapshot,
-    ) -> Result<messages::SnapshotResponse, CallError> {
-        let node = self.node;
-        let fail = |source| CallError::Snapshot { node: self.peers.describe(node), source };
-        let url = self.peers.url(node, Some(&self.address), wire::SNAPSHOT)?;
-        let file = tokio::fs::File::open(&snapshot.snapshot).await.map_err(fail)?;
-        let bytes = file.metadata().await.map_err(fail)?.len();
-        let head = serde_json::to_vec(&SnapshotHead { vote, meta: snapshot.meta, bytes })
-            .map_err(|error| fail(error.into()))?;
-        let length = u32::try_from(head.len()).map_err(|error| fail(io::Error::other(error)))?;
-        let first = [length.to_be_bytes().as_slice(), &head].concat();
-        let total = first.len() as u64 + bytes;
-        let moved = Arc::new(AtomicU64::new(0));
-        let count = Arc::clone(&moved);
-        let parts = stream::once(async { Ok(Bytes::from(first)) })
-            .chain(tokio_util::io::ReaderStream::with_capacity(file, CHUNK))
-            .inspect_ok(move |part: &Bytes| {
-                count.fetch_add(part.len() as u64, Ordering::Relaxed);
-            });
-        let body = reqwest::Body::wrap_stream(parts);
-        let sent = self.peers.post(&self.peers.client, node, &url).body(body).send();
-        let exchange = async { self.peers.answer(node, sent.await).await };
-        tokio::select! {
-            answer = exchange => answer,
-            () = wait_until_stalled(&moved, total, &self.peers.timers) => {
-                Err(fail(io::Error::new(io::ErrorKind::TimedOut, "the transfer has stalled")))
-            }
-        }
     }
 }
 
@@ -445,7 +472,7 @@ impl RaftNetworkV2<Types> for Peer {
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
-            sent = self.send_snapshot(vote, snapshot) => {
+            sent = self.peers.send_snapshot(self.node, Some(&self.address), vote, snapshot) => {
                 sent.map(Into::into).map_err(|error| StreamingError::from(unreachable_error(error)))
             }
             closed = cancel => Err(StreamingError::Closed(closed)),

@@ -19,7 +19,9 @@ use super::pace::Pace;
 use super::settings::RaftSettings;
 use super::statistics::Statistics;
 use super::store::Owner;
-use super::{confirm, group_commit, heartbeats, leadership, members, stale_generation, succession};
+use super::{
+    confirm, group_commit, heartbeats, leadership, members, stale_generation, succession, upgrade,
+};
 
 /// Number of callers that can wait for a write, or for a confirmation of leadership. Further callers wait for a place in
 /// the queue.
@@ -37,12 +39,17 @@ impl Consensus {
         let folder = |source| RaftOpenError::Folder { path: settings.dir.clone(), source };
         tokio::fs::create_dir_all(&settings.dir).await.map_err(folder)?;
         let owner = Owner { cluster: settings.cluster, node: settings.node };
-        let (log, facts) = RaftLog::open(&settings.dir.join("raft.db"), &owner).await?;
-        let machine = StateMachine::open(&settings.dir, &facts).await?;
+        let (mut log, facts) = RaftLog::open(&settings.dir.join("raft.db"), &owner).await?;
+        let mut machine = StateMachine::open(&settings.dir, &facts).await?;
         let (published, state) = (machine.published(), machine.db());
         let peers = RaftPeers::new(&settings, Arc::clone(&published))?;
         // This comes before the node votes, because a node that was left behind by a recovery must not elect a leader.
         peers.query_generations().await;
+        if let Some(refusal) = peers.find_old_peer().await {
+            return Err(RaftOpenError::TooOld(refusal));
+        }
+        let compacted = upgrade::compact(settings.node, (&mut log, &facts), &mut machine).await;
+        compacted.map_err(RaftOpenError::Compaction)?;
         let raft = Raft::build(settings.node.0, config, peers.clone(), log.clone(), machine)
             .await
             .map_err(|error| RaftOpenError::Start(error.to_string()))?;
@@ -82,6 +89,7 @@ impl Consensus {
             may_be_candidate: AtomicBool::new(is_newest_generation),
             formed: facts.formed,
             closing: AtomicBool::new(false),
+            state_request: tokio::sync::Mutex::default(),
         };
         let inner = Arc::new(inner);
         tokio::spawn(stale_generation::notify_stale_nodes(Arc::downgrade(&inner)));

@@ -16,7 +16,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
-use scrap_decide::apply::proposal_policy::authorize_proposal;
+use scrap_decide::apply::proposal_policy::{authorize_proposal, require_peer_version};
 use scrap_decide::state::cluster::Cluster;
 use scrap_host::os::clock;
 use scrap_host::os::files::ignore_not_found;
@@ -33,6 +33,7 @@ use super::messages::{
 use super::propose::check_size;
 use super::store::{create_private, snapshot};
 use super::types::{RaftSnapshot, Vote};
+use super::versions;
 use super::wire::{self, KnownAddresses, ProposalAttempt, SnapshotHead};
 use crate::trust::Caller;
 
@@ -53,6 +54,7 @@ impl Consensus {
             .route(wire::TRANSFER, post(transfer))
             .route(wire::VOTES, post(votes))
             .route(wire::PROPOSE, post(propose))
+            .route(wire::STATE, post(send_state))
             .route(wire::HELLO, post(|| async { Json(()) }))
             .layer(DefaultBodyLimit::max(wire::BODY_LIMIT));
         let streams = Router::new()
@@ -86,7 +88,8 @@ pub(crate) async fn require_cluster_node(
             let left = |cluster: &Cluster| {
                 cluster.nodes.get(&node).is_some_and(|node| cluster.is_stale_generation(node))
             };
-            match generation.refusal(request.headers(), proven) {
+            let too_old = || consensus.read(|it| versions::refusal(it, request.headers()));
+            match generation.refusal(request.headers(), proven).or_else(too_old) {
                 Some(why) => (StatusCode::MISDIRECTED_REQUEST, why).into_response(),
                 // The node reports the present generation, but was left behind.
                 None if consensus.read(left) => {
@@ -170,14 +173,26 @@ async fn state_address(
     Json(consensus.known_addresses())
 }
 
+async fn send_state(
+    State(consensus): State<Consensus>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<()>, RequestFailure> {
+    let node = caller.node().ok_or_else(|| invalid_message("the caller is no node"))?;
+    consensus.send_state(node).await.map(Json).map_err(stopped_error)
+}
+
 async fn append(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
-    Json(question): Json<AppendRequest>,
+    Json(mut question): Json<AppendRequest>,
 ) -> Result<impl IntoResponse, RequestFailure> {
     let arrived = clock::boot_time();
     check_vote_sender(&consensus, caller, &question.vote).await?;
     let committed = question.leader_commit.map_or(0, |committed| committed.index);
+    if consensus.awaits_state_of(&question.vote) {
+        question.leader_commit = None;
+        tokio::spawn(consensus.clone().request_state(NodeId(question.vote.leader_id.node_id)));
+    }
     let (_, last) = question.range();
     let answer = consensus.inner.raft.append_entries(question.into()).await;
     let answer = AppendResponse::new(answer.map_err(stopped_error)?, last);
@@ -226,11 +241,11 @@ async fn propose(
     State(consensus): State<Consensus>,
     Extension(caller): Extension<Caller>,
     Json(proposal): Json<Proposal>,
-) -> Json<ProposalAttempt> {
+) -> Result<Json<ProposalAttempt>, RequestFailure> {
     // A node that searches for the leader also calls followers, whose state can be too old for the check below.
     let leadership = *consensus.leadership().borrow();
     if !leadership.is_leader {
-        return Json(ProposalAttempt::NotNow { leader: leadership.leader });
+        return Ok(Json(ProposalAttempt::NotNow { leader: leadership.leader }));
     }
     let votes = caller.node().is_some_and(|node| consensus.members().voters.contains(&node));
     let proposal = if votes {
@@ -247,13 +262,18 @@ async fn propose(
             caller = consensus.describe_caller(caller),
             "rejected a proposal: the caller is not allowed to make it, or it is too large"
         );
-        return Json(ProposalAttempt::NotNow { leader: None });
+        return Ok(Json(ProposalAttempt::NotNow { leader: None }));
     };
+    if let Err(refusal) = consensus.read(|it| require_peer_version(it, &proposal.command)) {
+        let text = format!("{refusal}: install scrapd {} on it", versions::VERSION);
+        tracing::warn!("{text}");
+        return Err((StatusCode::MISDIRECTED_REQUEST, text));
+    }
     let limit = consensus.inner.settings.timers.propose;
-    Json(match consensus.inner.propose_here(&proposal, limit).await {
+    Ok(Json(match consensus.inner.propose_here(&proposal, limit).await {
         ProposalAttempt::Closed => ProposalAttempt::NotNow { leader: None },
         attempt => attempt,
-    })
+    }))
 }
 
 /// In its own task, so that a snapshot is installed completely even if the sender disconnects.

@@ -10,6 +10,8 @@ use super::types::{Committed, SnapshotMeta, Vote};
 pub(crate) const CLUSTER: &str = "x-scrap-cluster";
 /// The generation of the cluster that the sender belongs to. Answers contain it, too.
 pub(crate) const GENERATION: &str = "x-scrap-generation";
+/// The version of the sender. Answers contain it, too.
+pub(crate) const VERSION: &str = "x-scrap-version";
 /// The node that sends the call.
 pub(crate) const FROM: &str = "x-scrap-from";
 /// The node that the call is for. Its address can belong to another node meanwhile.
@@ -27,6 +29,7 @@ pub(crate) const APPEND: &str = "/raft/append";
 pub(crate) const VOTE: &str = "/raft/vote";
 pub(crate) const PRE_VOTE: &str = "/raft/pre-vote";
 pub(crate) const SNAPSHOT: &str = "/raft/snapshot";
+pub(crate) const STATE: &str = "/raft/state";
 pub(crate) const TRANSFER: &str = "/raft/transfer";
 pub(crate) const VOTES: &str = "/raft/votes";
 pub(crate) const PROPOSE: &str = "/raft/propose";

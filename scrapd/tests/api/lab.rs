@@ -230,7 +230,7 @@ fn new_node(node: &Node) -> NewNode {
             network: None,
             second_networks: BTreeSet::new(),
             mac: None,
-            version: "0".to_owned(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
         },
     }
 }

@@ -10,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use scrap_schema::api::TokenMade;
 use scrap_tests::cluster::{program, wait_for};
 
 use crate::archives;
@@ -56,8 +57,7 @@ impl RunningDemo {
         let cleaner = start_cleaner(root.path(), &dir)?;
         // From here on, the cleaner deletes the directory.
         let root = root.keep();
-        let sockets = ["ada", "ben", "cleo"]
-            .map(|node| format!("unix:{}", dir.join(node).join("run/scrapd.sock").display()));
+        let sockets = ["ada", "ben", "cleo"].map(|node| socket(&dir, node));
         let home = Home { dir: dir.join("home"), servers: sockets.join(",") };
         let demo = Self { home, dir, cleaner, _ports: ports };
         archives::unpack_data(&root)?;
@@ -68,12 +68,38 @@ impl RunningDemo {
     /// Starts all nodes with their data.
     pub(crate) async fn start(&self) -> anyhow::Result<()> {
         let up = format!("scrap-demo --dir {} up", self.dir.display());
-        self.home.run(&up, 0).await.map(drop).with_context(|| format!("`{up}`"))
+        self.home.run(&up).await.map(drop).with_context(|| format!("`{up}`"))
+    }
+
+    /// Lets a new node join, and starts it.
+    pub(crate) async fn add_node(&self, name: &str) -> anyhow::Result<()> {
+        let settings = std::fs::read_to_string(self.dir.join("cleo/scrapd.toml"))?;
+        let settings = settings.replace("cleo", name).replace(":2729", ":2731");
+        std::fs::create_dir(self.dir.join(name))?;
+        std::fs::write(self.dir.join(name).join("scrapd.toml"), settings)?;
+        let made = self.home.run(&format!("scrapctl -o json node add {name}")).await?;
+        let invitation = serde_json::from_str::<TokenMade>(&made)?.pass;
+        let config = format!("-c ../{name}/scrapd.toml");
+        self.home.run(&format!("scrapd join {config} {invitation}")).await?;
+        let log = std::fs::File::create(self.dir.join(name).join("scrapd.log"))?;
+        // The cleaner ends it.
+        self.home
+            .command(&format!("scrapd run {config}"))?
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()?;
+        Ok(())
+    }
+
+    /// Returns the home directory with only one node as its server.
+    pub(crate) fn home_at(&self, node: &str) -> Home {
+        Home { dir: self.home.dir.clone(), servers: socket(&self.dir, node) }
     }
 
     /// Returns the last lines of all logs.
     pub(crate) fn logs(&self) -> String {
-        let logs = ["demo.log", "ada/scrapd.log", "ben/scrapd.log", "cleo/scrapd.log"];
+        let logs =
+            ["demo.log", "ada/scrapd.log", "ben/scrapd.log", "cleo/scrapd.log", "dora/scrapd.log"];
         let tail = |name: &str| {
             let text = std::fs::read(self.dir.join(name)).unwrap_or_default();
             let text = String::from_utf8_lossy(&text);
@@ -91,6 +117,10 @@ impl Drop for RunningDemo {
         drop(self.cleaner.stdin.take());
         let _ = self.cleaner.wait();
     }
+}
+
+fn socket(cluster: &Path, node: &str) -> String {
+    format!("unix:{}", cluster.join(node).join("run/scrapd.sock").display())
 }
 
 /// Waits until no program uses the ports, and keeps other tests from using them.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use scrap_tests::cluster::program;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -25,32 +25,23 @@ impl Home {
     /// Runs a command line of words without spaces. Returns its output.
     ///
     /// # Errors
-    /// The command has another exit status than the expected one.
-    pub(crate) async fn run(&self, line: &str, status: i32) -> anyhow::Result<String> {
+    /// The command fails.
+    pub(crate) async fn run(&self, line: &str) -> anyhow::Result<String> {
+        let output = timeout(LIMIT, self.command(line)?.kill_on_drop(true).output()).await;
+        let output = output.with_context(|| format!("has not ended within {LIMIT:?}"))??;
+        let message = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}: {}", output.status, message.trim_end());
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    pub(crate) fn command(&self, line: &str) -> anyhow::Result<Command> {
         let mut words = line.split_whitespace();
         let mut command = Command::new(program(words.next().context("the command is empty")?)?);
         // The path in `HOME` marks all processes of the cluster, so that `scrap-janitor` finds them.
         command.env_clear().env("HOME", &self.dir).env("SCRAP_SERVER", &self.servers);
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
-        command.args(words).current_dir(&self.dir).stdin(Stdio::null()).kill_on_drop(true);
-        let output = timeout(LIMIT, command.output()).await;
-        let output = output.with_context(|| format!("has not ended within {LIMIT:?}"))??;
-        if output.status.code() != Some(status) {
-            let message = String::from_utf8_lossy(&output.stderr);
-            bail!("{} instead of {status}: {}", output.status, message.trim_end());
-        }
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-    }
-
-    /// Runs a command and records a failure. Returns its output, or `None` if it has failed.
-    pub(crate) async fn check_command(
-        &self,
-        report: &mut FailureReport,
-        line: &str,
-        status: i32,
-    ) -> Option<String> {
-        let result = self.run(line, status).await;
-        report.check(&format!("`{line}`"), result)
+        command.args(words).current_dir(&self.dir).stdin(Stdio::null());
+        Ok(command)
     }
 
     /// Records a failure if a command does not print a text. `feature` describes the text.
@@ -61,7 +52,7 @@ impl Home {
         line: &str,
         text: &str,
     ) {
-        let result = self.run(line, 0).await.and_then(|output| {
+        let result = self.run(line).await.and_then(|output| {
             ensure!(output.contains(text), "`{text}` is not in the output:\n{}", output.trim_end());
             Ok(())
         });

@@ -1,5 +1,5 @@
-//! Upgrades a cluster of an earlier release node by node while clients write. In between, nodes of both releases work
-//! together. `tests/daemons/upgrade/run` builds the programs of the earlier releases and starts these tests.
+//! Upgrades a cluster of the last release node by node while clients write. In between, nodes of both releases work
+//! together. `tests/daemons/upgrade/run` builds the programs of the last release and starts these tests.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -133,7 +133,7 @@ async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow:
 
     new.install(&mut cluster, "cy").await?;
     new.install(&mut cluster, "ada").await?;
-    check_missing_functions(&cluster, &old, &new).await?;
+    check_missing_functions(&cluster, &new).await?;
     use_both_releases(&cluster, &old, &new).await?;
     other_writer.wait_for_writes(20, SOON).await?;
     fail_over(&mut cluster, &notes, other_writer).await?;
@@ -160,24 +160,10 @@ async fn nodes_of_two_releases_work_together_until_all_are_upgraded() -> anyhow:
 }
 
 /// Checks that functions of the new release wait for the node that is not upgraded, and name it.
-async fn check_missing_functions(
-    cluster: &LocalCluster,
-    old: &Release,
-    new: &Release,
-) -> anyhow::Result<()> {
+async fn check_missing_functions(cluster: &LocalCluster, new: &Release) -> anyhow::Result<()> {
     let overview = new.scrapctl(cluster, "cluster").await?;
     let expected = format!("wait for the upgrade of bob to scrapd {}", new.version);
     ensure!(overview.contains(&expected), "`{expected}` is missing in:\n{overview}");
-    if old.version != "0.1.0" {
-        return Ok(());
-    }
-    let refused = new.scrapctl(cluster, "rename book album").await;
-    let error = refused.err().context("a grain was renamed in a cluster with an old node")?;
-    let error = error.to_string();
-    ensure!(error.contains("upgrade") && error.contains("bob"), "{error}");
-    let refused = new.scrapctl(cluster, "node power onbatt ada").await;
-    let error = refused.err().context("an old node has accepted a report of a UPS")?.to_string();
-    ensure!(error.contains("upgrade") && error.contains("bob"), "{error}");
     Ok(())
 }
 
@@ -187,8 +173,8 @@ async fn use_both_releases(
     old: &Release,
     new: &Release,
 ) -> anyhow::Result<()> {
-    old.scrapctl(cluster, "launch process idle --protect test -- sleep infinity").await?;
-    new.scrapctl(cluster, "launch process idle2 --protect test -- sleep infinity").await?;
+    old.scrapctl(cluster, "launch process idle --policy test -- sleep infinity").await?;
+    new.scrapctl(cluster, "launch process idle2 --policy test -- sleep infinity").await?;
     old.scrapctl(cluster, "snapshot book mixed").await?;
     for (release, to) in [(old, "bob"), (new, "cy"), (new, "bob"), (old, "cy")] {
         release.scrapctl(cluster, &format!("migrate book --to {to}")).await?;
@@ -244,8 +230,6 @@ async fn check_new_functions(
     let overview = new.scrapctl(cluster, "cluster").await?;
     ensure!(!overview.contains("wait for the upgrade"), "{overview}");
     new.scrapctl(cluster, "rename book album").await?;
-    new.scrapctl(cluster, "maintenance album --for 5m").await?;
-    new.scrapctl(cluster, "node power onbatt ada --runtime 1h").await?;
     old.scrapctl(cluster, "node ls").await?;
     let names = old.scrapctl(cluster, "ls -o name").await?;
     ensure!(names.lines().any(|name| name == "album"), "{names}");

@@ -313,7 +313,7 @@ async fn node_registers_after_an_address_change() {
         node: moved,
         boot: BootId(1),
         addresses: new_node(moved.0, lab.nodes[&moved].address).addresses,
-        facts: NodeFacts::default(),
+        facts: NodeFacts { version: env!("CARGO_PKG_VERSION").to_owned(), ..NodeFacts::default() },
         seal: None,
         again: false,
         seen: None,

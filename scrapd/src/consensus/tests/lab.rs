@@ -281,7 +281,7 @@ pub(super) fn new_node(number: u64, peer: SocketAddr) -> NewNode {
         role: NodeRole::Data,
         labels: Labels::new(),
         addresses: Addresses { api: format!("127.0.0.1:{number}"), peer: peer.to_string() },
-        facts: NodeFacts::default(),
+        facts: NodeFacts { version: env!("CARGO_PKG_VERSION").to_owned(), ..NodeFacts::default() },
     }
 }
 
