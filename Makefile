@@ -8,10 +8,11 @@ CARGO_FLAGS ?=
 BIN_DIR ?= target/debug
 DEMO_DIR ?= .demo
 # Programs that `make demo` starts. With `--workspace`, cargo selects the same features of dependencies as for
-# `make test`, and does not build them again. The settings save the work that only repeated builds and simulations need.
+# `make test`, and does not build them again.
 DEMO_PROGRAMS = --workspace --bin scrapd --bin scrap-keeper --bin scrap-guard --bin scrapctl \
-	--bin scrap-demo --bin scrap-guestbook \
-	--config profile.dev.incremental=false --config profile.dev.package.scrap-decide.opt-level=0
+	--bin scrap-demo --bin scrap-guestbook
+# With huge pages, rustc needs about 15 % less time.
+BUILD = MALLOC_CONF=thp:always,metadata_thp:always $(CARGO) build $(CARGO_FLAGS)
 # Builds scrap-zfs if this machine has the library of OpenZFS.
 BUILD_ZFS = ! pkg-config --exists libzfs_core 2>/dev/null || $(CARGO) build --locked -p scrap-zfs --features libzfs
 # Selects the Node.js that `.ci/tools ui` installs.
@@ -53,7 +54,7 @@ help: ## Print these targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | awk -F '\t' '{ printf "  make %-15s %s\n", $$1, $$2 }'
 
 build: tools ## Build every program
-	@$(CARGO) build $(CARGO_FLAGS) --workspace --bins
+	@$(BUILD) --workspace --bins
 	@$(BUILD_ZFS) $(CARGO_FLAGS)
 
 release: tools ## Build optimised programs for this machine
@@ -93,7 +94,7 @@ downloads: ## Sign target/packages, and write the files of a download address in
 	@scrapd/package/release "$(KEY)" target/packages target/downloads
 
 demo: tools ## Start three nodes on this machine, show a migration and a failover, and serve the dashboard
-	@$(CARGO) build $(CARGO_FLAGS) $(DEMO_PROGRAMS)
+	@$(BUILD) $(DEMO_PROGRAMS)
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) up
 	@$(BIN_DIR)/scrap-demo --dir $(DEMO_DIR) ui
 	@if test -t 0; then printf '\nWatch the tour there. It begins when you press Enter, or in 30 s. '; \
@@ -121,10 +122,13 @@ lab-stop: ## Stop the lab and remove its files
 check: tools ## After an edit: run the linters, and the unit tests of the changed packages
 	@CARGO="$(CARGO)" tests/check
 
-test: tools ## Run the linters and the tests that every change needs; as root also those on real ZFS, LXC and networks
-	@$(RUN_TESTS)
+test: tools ## Run the tests that every change needs; as root also those on real ZFS, LXC and networks
+	@$(RUN_TESTS) short
 
-lint: tools ## Run rustfmt, shellcheck and clippy (part of `make test`)
+test-long: tools ## Run the linters, and the slower tests of daemons, labs, the dashboard and the playbooks
+	@$(RUN_TESTS) long
+
+lint: tools ## Run rustfmt, shellcheck and clippy
 	@CARGO="$(CARGO)" tests/lint format shell clippy
 
 check-freebsd: tools ## On Debian: type-check the workspace and its tests for FreeBSD (part of `make test-all`)
@@ -132,8 +136,9 @@ check-freebsd: tools ## On Debian: type-check the workspace and its tests for Fr
 
 test-all: tools ## As root: run all tests, before a release: several hours on two cores
 	@seed=$(SEED); [ "$$seed" != new ] || seed=$$(date +%s); echo "property tests use PROPTEST_RNG_SEED=$$seed"; \
-		PROPTEST_RNG_SEED=$$seed NEXTEST_PROFILE=all $(SUBMAKE) -k test upgrade sim check-freebsd \
-		$${SCRAP_FREEBSD_IMAGE:+platform-freebsd} test-packages test-roles test-protected test-ddns
+		PROPTEST_RNG_SEED=$$seed NEXTEST_PROFILE=all $(RUN_TESTS) 'default()'; status=$$?; \
+		$(SUBMAKE) -k upgrade sim check-freebsd $${SCRAP_FREEBSD_IMAGE:+platform-freebsd} \
+		test-packages test-roles test-protected test-ddns && exit $$status
 
 test-real: ## As root: install the package in virtual machines with OpenZFS, and use and upgrade it as a household does
 	@$(SUBMAKE) packages ARCHES=amd64
@@ -178,11 +183,11 @@ test-guides: build ## As root: run the commands of the guides in labs, or those 
 	@./.ci/tools platform
 	@tests/docs/guides/run $(BIN_DIR) $(PAGES)
 
-test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test`)
+test-playbooks: ## Check the playbooks and the Ansible collection (part of `make test-long`)
 	@./.ci/tools playbooks
 	@tests/ansible/playbooks/run
 
-upgrade: tools ## Upgrade a cluster of each earlier release node by node while clients write
+upgrade: tools ## Upgrade a cluster of the last release node by node while clients write
 	@CARGO="$(CARGO)" tests/daemons/upgrade/run
 
 platform-vm: tools ## As root: test OpenZFS, LXC, clusters, watchdogs and power cuts in virtual machines
@@ -269,4 +274,4 @@ man: build ## Write the manual pages of scrapctl and scrapd into target/man
 tools:
 	@./.ci/tools
 
-.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop check test lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-ddns test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools
+.PHONY: help build release install uninstall packages packages-freebsd downloads check-freebsd platform-freebsd demo demo-stop ui lab lab-stop check test test-long lint test-all test-real test-arm test-packages test-cross test-roles test-samba test-ddns test-guides test-playbooks upgrade platform platform-vm soak histories sim sim-night accept chaos mutants bench bench-platform verify fix bless docs man tools

@@ -55,6 +55,12 @@ scripts! {
 /// Plays the same histories in every run, so that a failure is caused by the change.
 #[test]
 #[ignore = "needs setup"]
+fn first_histories() {
+    run("target/debug/scrap-sim --seeds 20 --from 0");
+}
+
+#[test]
+#[ignore = "needs setup"]
 fn histories() {
     for line in
         include_str!("simulation/histories/repaired.txt").lines().filter(|it| !it.starts_with('#'))
@@ -63,5 +69,5 @@ fn histories() {
             run(&format!("target/debug/scrap-sim --seeds 1 --from {seed} --kind {kind}"));
         }
     }
-    run("target/debug/scrap-sim --seeds 200 --from 0");
+    run("target/debug/scrap-sim --seeds 180 --from 20");
 }

@@ -20,7 +20,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The first release is built from the history.
+          # The last release is built from the history.
           fetch-depth: 0
       - uses: taiki-e/install-action@v2
         with:
@@ -32,12 +32,12 @@ jobs:
           sudo apt-get install --yes --no-install-recommends zfsutils-linux
           sudo modprobe zfs
       - name: Test
-        run: sudo env "PATH=$PATH" "HOME=$HOME" CI=true CARGO_INCREMENTAL=0 make test-all
+        run: sudo env "PATH=$PATH" "HOME=$HOME" CI=true make test-all
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
           name: logs
-          path: target/tests/log
+          path: target/tests/*.log
 
   # Equal code and seeds must give equal results, also on a busy machine. Ten runs in a row would outlast a job.
   under-load:
@@ -58,4 +58,4 @@ jobs:
       - name: Test beside a busy loop
         run: |
           while :; do :; done &
-          sudo env "PATH=$PATH" "HOME=$HOME" CI=true CARGO_INCREMENTAL=0 tests/run 'default() - binary(scripts)'
+          sudo env "PATH=$PATH" "HOME=$HOME" CI=true tests/run 'default() - binary(scripts)'

@@ -1,4 +1,4 @@
-# Runs `make test`: the linters, and the tests that every change needs.
+# Runs `make test` and `make test-long`.
 name: Tests
 
 on:
@@ -37,4 +37,4 @@ jobs:
         if: failure()
         with:
           name: logs
-          path: target/tests/log
+          path: target/tests/*.log

@@ -34,7 +34,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The earlier releases are built from the history.
+          # The last release is built from the history.
           fetch-depth: 0
       - uses: taiki-e/install-action@v2
         with:
@@ -42,5 +42,3 @@ jobs:
       - run: rustup toolchain install
       - name: Test
         run: make upgrade
-        env:
-          CARGO_INCREMENTAL: "0"

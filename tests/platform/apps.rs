@@ -22,6 +22,62 @@ for tool in $(busybox --list); do [ -e root/bin/$tool ] || ln -s busybox root/bi
 umoci init --layout image && umoci new --image image:1.37 && umoci insert --image image:1.37 root /
 umoci config --image image:1.37 --config.env PATH=/bin --config.cmd sh && umoci gc --layout image
 skopeo --insecure-policy copy --dest-tls-verify=false oci:image:1.37 docker://127.0.0.1:5000/library/busybox:1.37";
+const PUSH_NEXT: &str = "umoci config --image image:1.37 --tag next --config.env RELEASE=next
+skopeo --insecure-policy copy --dest-tls-verify=false oci:image:next docker://127.0.0.1:5000/library/busybox:1.38";
+
+#[tokio::test]
+#[ignore = "needs lab"]
+async fn application_keeps_its_data_through_an_update_a_move_a_failover_and_a_restore()
+-> anyhow::Result<()> {
+    let lab = Lab::start(LabSpec::default().option("--timing", "fast")).await?;
+    lab.apply(&format!("{NETWORK}---\n{}", policy(2))).await?;
+    let folder = tempfile::tempdir()?;
+    let mut registry = start_registry(folder.path()).await?;
+    let compose = copy_example(folder.path()).await?;
+    lab.ctl(&["apply", "-f", &compose]).await?;
+    request(&lab, "notes", "cgi-bin/save -d first").await?;
+    let check = async |step: &str| {
+        let notes = request(&lab, "notes", "notes.txt").await?;
+        ensure!(notes == "first", "after {step}, the notes are `{notes}`");
+        Ok(())
+    };
+    sh(folder.path(), PUSH_NEXT).await?;
+    lab.ctl(&["update", "notes", "--to", "1.38"]).await?;
+    lab.wait_for_output(&["exec", "notes", "--service", "web", "--", "env"], "RELEASE=next")
+        .await?;
+    check("the update").await?;
+    registry.kill().await?;
+    lab.ctl(&["snapshot", "notes", "before"]).await?;
+    lab.ctl(&["migrate", "notes"]).await?;
+    check("the move").await?;
+    fail_over(&lab).await?;
+    check("the failover").await?;
+    request(&lab, "notes", "cgi-bin/save -d later").await?;
+    lab.ctl(&["restore", "notes", "before", "--yes"]).await?;
+    check("the restore").await?;
+    lab.end().await
+}
+
+/// Copies the example `notes`, and returns the path of its compose file.
+async fn copy_example(folder: &Path) -> anyhow::Result<String> {
+    Command::new("cp").arg("-a").arg(EXAMPLE).arg(folder).status().await?;
+    let settings = "x-scrap: {policy: test, resources: {disk: 1GiB}}\n";
+    std::fs::write(folder.join("notes/compose.override.yaml"), settings)?;
+    Ok(folder.join("notes/compose.yaml").display().to_string())
+}
+
+/// Cuts the power of the node that runs `notes`, and waits until another one runs it.
+async fn fail_over(lab: &Lab) -> anyhow::Result<()> {
+    lab.wait_for_copies("notes", 2).await?;
+    let owner = lab.owner("notes").await?;
+    lab.run_command(&["kill", &owner]).await?;
+    lab.wait_for_grain("notes", "runs on another node", |grain| {
+        let is_elsewhere = grain.status.node.as_ref().is_some_and(|node| node.as_str() != owner);
+        grain.status.state == GrainState::Running && is_elsewhere
+    })
+    .await
+    .map(drop)
+}
 
 #[tokio::test]
 #[ignore = "needs lab"]
@@ -31,12 +87,7 @@ async fn compose_project_is_updated_and_fails_over_without_its_registry() -> any
     let folder = tempfile::tempdir()?;
     let mut registry = start_registry(folder.path()).await?;
     let file = |name: &str| folder.path().join(name).display().to_string();
-    Command::new("cp").arg("-a").arg(EXAMPLE).arg(folder.path()).status().await?;
-    std::fs::write(
-        file("notes/compose.override.yaml"),
-        "x-scrap: {policy: test, resources: {disk: 1GiB}}\n",
-    )?;
-    let compose = file("notes/compose.yaml");
+    let compose = copy_example(folder.path()).await?;
     lab.ctl(&["compose", "check", &compose]).await?;
     assert_eq!(lab.try_ctl(&["diff", "-f", &compose]).await?.status.code(), Some(1));
     // A forgotten file first becomes a folder.
@@ -61,14 +112,7 @@ async fn compose_project_is_updated_and_fails_over_without_its_registry() -> any
     assert!(refused.matches("cannot pull").count() == 1 && refused.contains("hint:"), "{refused}");
     lab.ctl(&["migrate", "notes"]).await?;
     assert_eq!(request(&lab, "notes", "notes.txt").await?, "first");
-    lab.wait_for_copies("notes", 2).await?;
-    let owner = lab.owner("notes").await?;
-    lab.run_command(&["kill", &owner]).await?;
-    lab.wait_for_grain("notes", "runs on another node", |grain| {
-        let is_elsewhere = grain.status.node.as_ref().is_some_and(|node| node.as_str() != owner);
-        grain.status.state == GrainState::Running && is_elsewhere
-    })
-    .await?;
+    fail_over(&lab).await?;
     assert_eq!(request(&lab, "notes", "notes.txt").await?, "first");
     show_project(&lab, &compose).await?;
     lab.ctl(&["clone", "notes", "twin", "--start"]).await?;
