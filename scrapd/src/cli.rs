@@ -158,9 +158,6 @@ fn load(path: &ConfigPath) -> anyhow::Result<Config> {
 fn check_config(args: CheckConfig) -> anyhow::Result<()> {
     let file = args.file.unwrap_or(args.config.config);
     let config = Config::load(&file)?;
-    if let Some(warning) = config.warning() {
-        let _ = writeln!(std::io::stderr(), "warning: {warning}");
-    }
     let text = config.complete_text.trim_end();
     print_line(format!("# {} is valid. The resulting settings:\n{text}", file.display()));
     Ok(())

@@ -16,7 +16,7 @@
 //! **Invariant:** the daemon makes no decisions about nodes and grains. A condition on the state of the cluster belongs
 //! in `scrap-decide`.
 //!
-//! **Never:** start a program directly, except in `cli::demo`. `scrap-host` does that.
+//! **Never:** start a program directly. `scrap-host` does that.
 #![forbid(unsafe_code)]
 
 pub mod agent;

@@ -118,7 +118,7 @@ fn command_lines(text: &str, archive: &str, file: &str) -> Vec<(Vec<String>, &'s
         (&["launch", "busybox", "--", text], refused),
         (&["snapshot", "--", text, "s"], refused),
         (&["snapshot", "web", "--", text], refused),
-        (&["restore", "web", "--", text], refused),
+        (&["restore", "--yes", "web", "--", text], refused),
         (&["clone", "web", "--", text], refused),
         (&["clone", "web", "d", &snapshot], refused),
         (&["migrate", "web", &to], refused),

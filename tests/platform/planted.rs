@@ -70,7 +70,7 @@ async fn links_in_grains_are_never_followed() -> anyhow::Result<()> {
     check_host_file(&lab, "a move").await?;
     lab.ctl(&["clone", "web", "twin"]).await?;
     check_host_file(&lab, "a clone").await?;
-    lab.ctl(&["restore", "web", "before"]).await?;
+    lab.ctl(&["restore", "web", "before", "--yes"]).await?;
     lab.wait_for_grain("web", "runs again", |grain| grain.status.state == GrainState::Running)
         .await?;
     check_host_file(&lab, "a restore").await?;

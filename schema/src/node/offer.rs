@@ -25,14 +25,6 @@ pub struct NodeOffer {
     pub lacks_tunnel: Option<String>,
 }
 
-impl NodeOffer {
-    /// Returns the part that nodes before version 0.1.7 can store.
-    #[must_use]
-    pub fn without_network(self) -> Self {
-        Self { lan: Lan::default(), lacks_tunnel: None, ..self }
-    }
-}
-
 /// The network at the uplink of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -14,9 +14,8 @@ use super::{
     Acme, BackupPolicy, Check, DnsChallenge, Egress, ExecCheck, Failover, GrainBackup, GrainDevice,
     GrainDocument, GrainNetwork, GrainSpec, Health, HttpCheck, Ingress, ListenCheck, NetworkSpec,
     NodeSpec, Placement, Policy, PreSnapshot, ProxySpec, RemovableDisk, RemovableTarget, Replicate,
-    Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop,
-    TargetCredentials, TargetSpec, TcpCheck, Tunnel, UpdateWindow, VolumeMount,
-    VolumeSpec, ZfsTarget,
+    Resources, ResticTarget, ServiceCheck, SnapshotRetention, SshLogin, Stop, TargetCredentials,
+    TargetSpec, TcpCheck, Tunnel, UpdateWindow, VolumeMount, VolumeSpec, ZfsTarget,
 };
 use crate::access::{Grant, Invited};
 use crate::availability::Availability;

@@ -83,7 +83,7 @@ async fn inspect(local: &LocalNode) -> Result<(Vec<String>, Vec<PlainData>), Box
             let name = files.folder().join("pool").display().to_string();
             vec![PlainData { kind: PlainKind::Directories, name }]
         }
-        AnyDatasets::Mem(_) => Vec::new(),
+        _ => Vec::new(),
     };
     Ok((sources, plain))
 }

@@ -147,9 +147,7 @@ fn used_space(local: &LocalNode, space: Space) -> Bytes {
         AnyDatasets::Dir(_) if is_disk_full(space.total, space.free) => taken,
         // These backends can share the disk with other programs, so the used space of the disk does not show what
         // grains use.
-        AnyDatasets::Dir(_) | AnyDatasets::Mem(_) => {
-            Bytes(local.agent.with(|state| state.dataset_bytes()))
-        }
+        _ => Bytes(local.agent.with(|state| state.dataset_bytes())),
     }
 }
 

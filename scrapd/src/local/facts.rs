@@ -62,8 +62,7 @@ pub(crate) fn architecture() -> String {
 /// Returns the kind of grains that a backend runs.
 pub(crate) fn runtime_kind(backend: config::RuntimeBackend) -> RuntimeKind {
     match backend {
-        // The in-memory runtime accepts every grain that the process runtime accepts.
-        config::RuntimeBackend::Process | config::RuntimeBackend::Mem => RuntimeKind::Process,
+        config::RuntimeBackend::Process => RuntimeKind::Process,
         config::RuntimeBackend::Lxc => RuntimeKind::Lxc,
         config::RuntimeBackend::Jail => RuntimeKind::Jail,
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use scrap_host::app::has_next_plan;
 use scrap_host::runtime::Runtime as _;
-use scrap_host::runtime::any::AnyRuntime;
 use scrap_host::storage::any::AnyDatasets;
 use scrap_host::storage::datasets::{self, Datasets as _, Frozen};
 use scrap_schema::id::GrainId;
@@ -68,9 +67,7 @@ pub(crate) async fn recover(host: &Host, grain: GrainId) {
 }
 
 fn needs_freeze(host: &Host) -> bool {
-    let has_containers =
-        !matches!(host.runtime, AnyRuntime::Process(_) | AnyRuntime::Jail(_) | AnyRuntime::Mem(_));
-    has_containers && matches!(host.datasets, AnyDatasets::Dir(_))
+    host.runtime.has_containers() && matches!(host.datasets, AnyDatasets::Dir(_))
 }
 
 async fn freeze(local: &LocalNode, grain: GrainId) -> Option<(GrainId, OwnedMutexGuard<()>)> {

@@ -239,7 +239,7 @@ fn installations_of_one_application_differ_by_their_passwords() {
     ] {
         assert_eq!(project(env).has_other_passwords_than(&first), is_other, "{env}");
     }
-    let inline = |it| accepted(run(&with(&format!("environment: {{DB_PASSWORD: {it}}}")), &[]));
+    let inline = |it| accepted(run(with(&format!("environment: {{DB_PASSWORD: {it}}}")), &[]));
     assert!(inline("first-secret").has_other_passwords_than(&inline("other-secret")));
 }
 

@@ -12,7 +12,8 @@ use super::operation_record::{enter, finish_with, running};
 use super::{app_data, child_datasets, moves, orphans, updates};
 use crate::mutant::{self, Mutant};
 use crate::state::cluster::{
-    EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome, RejectedEpoch, Stage,
+    EpochRejection, Grain, HealthFailure, HealthRestart, Orphan, OrphanKey, Outcome, RejectedEpoch,
+    Stage,
 };
 use crate::state::refusal::Refusal;
 

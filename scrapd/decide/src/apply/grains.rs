@@ -16,7 +16,8 @@ use super::names::claim;
 use super::operation_record::{begin, finish_with};
 use super::{app_data, hosts, secrets, shared, sync};
 use crate::state::cluster::{
-    AppState, AutoSize, Cluster, EpochRejection, Grain, GrainBackups, Key, Outcome, OwnerEpoch, Stage, SyncState,
+    AppState, AutoSize, Cluster, EpochRejection, Grain, GrainBackups, Key, Outcome, OwnerEpoch,
+    Stage, SyncState,
 };
 use crate::state::refusal::Refusal;
 use crate::state::rules::{has_changed_owner, may_run};

@@ -164,9 +164,7 @@ fn withdraw_discard(change: &mut StateChange<'_>, operation: OperationId) {
 fn forget_old(change: &mut StateChange<'_>) {
     let finished =
         change.cluster.operations.values().filter(|operation| operation.state.is_final());
-    let mut finished: Vec<_> = finished
-        .map(|it| (it.finished, it.created_index, it.id))
-        .collect();
+    let mut finished: Vec<_> = finished.map(|it| (it.finished, it.created_index, it.id)).collect();
     finished.sort_unstable();
     let expired = Some(change.at - RESULTS_KEPT);
     let old = finished.partition_point(|(finished, ..)| *finished < expired);

@@ -11,7 +11,9 @@ use super::change::{EventSubject, StateChange};
 use super::grains::{insert, place_clone};
 use super::operation_record::{begin, finish_with};
 use crate::mutant::{self, Mutant};
-use crate::state::cluster::{Cluster, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, Stage};
+use crate::state::cluster::{
+    Cluster, EpochRejection, Grain, Key, Orphan, OrphanKey, Outcome, Stage,
+};
 use crate::state::refusal::Refusal;
 use crate::state::rules::{
     is_owner_confirmed_stopped, is_same_orphan, orphan_gone_with, orphan_of, promotion,

@@ -28,8 +28,7 @@ pub(super) fn put(
     for grain in change.cluster.grains.values().filter(|grain| grain.spec.policy == *name) {
         super::sync::check_supported(change.cluster, &grain.name, &grain.spec, policy)?;
     }
-    let shortens = before
-        .is_some_and(|before| shortens_limit_of_copies(&before.policy, policy));
+    let shortens = before.is_some_and(|before| shortens_limit_of_copies(&before.policy, policy));
     let others = before.is_some();
     let word = if before.is_some() { "changed" } else { "created" };
     let state = PolicyState { policy: policy.clone(), modified: change.index };

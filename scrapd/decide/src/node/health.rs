@@ -83,8 +83,8 @@ pub(super) fn report(context: GrainContext<'_>) -> Option<Command> {
         let report = Command::GrainHealth { grain, epoch, health_error: None, restart: None, seen };
         return (is_reported && is_healthy).then_some(report);
     };
-    let restart = restart_target(context)
-        .filter(|target| context.grain.present_restart() != Some(target));
+    let restart =
+        restart_target(context).filter(|target| context.grain.present_restart() != Some(target));
     (!is_reported || restart.is_some()).then_some(Command::GrainHealth {
         grain,
         epoch,

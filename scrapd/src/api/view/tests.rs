@@ -121,6 +121,13 @@ fn grain_view_contains_all_fields() {
               "restarts": 0
             },
             "snapshots": [],
+            "downtime": {
+              "since": "2023-11-14T22:13:20.000Z",
+              "usedMs": 0,
+              "outages": 0,
+              "stoppedMs": 0,
+              "dataLossMs": 0
+            },
             "started": "2023-11-14T22:13:20.000Z"
           }
         }"#]]

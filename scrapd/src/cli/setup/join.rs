@@ -112,7 +112,6 @@ pub(super) fn storage_warning(config: &Config, of_leader: Option<&str>) -> Optio
     let own = match config.host.datasets {
         DatasetsBackend::Dir => "dir",
         DatasetsBackend::Zfs => "zfs",
-        DatasetsBackend::Mem => return None,
     };
     let other = of_leader.filter(|other| *other != own && config.role != NodeRole::Witness)?;
     Some(format!(

@@ -109,7 +109,7 @@ where
 pub async fn pool_features(local: &LocalNode) -> PoolFeatures {
     match &local.host.datasets {
         AnyDatasets::Zfs(zfs) => zfs.main().stream_features().await,
-        AnyDatasets::Dir(_) | AnyDatasets::Mem(_) => None,
+        _ => None,
     }
 }
 

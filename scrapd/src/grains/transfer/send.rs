@@ -62,7 +62,7 @@ pub async fn send(
     let rest = find_resume_token(local, grain, node, estimate).await;
     let receiver = match local.host.datasets {
         AnyDatasets::Zfs(_) => local.peers.pool_features(node).await,
-        AnyDatasets::Dir(_) | AnyDatasets::Mem(_) => None,
+        _ => None,
     };
     let offer = OfferBody { resumed: rest.is_some(), ..offer(local, grain, from, to) };
     local.agent.with(|state| {

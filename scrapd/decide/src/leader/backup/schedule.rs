@@ -79,7 +79,7 @@ fn scheduled<'a>(
     cluster.grains.values().filter_map(move |grain| {
         let (target, policy) = (cluster.targets.get(name)?, policy_for(cluster, grain, name)?);
         let series = cluster.series.get(&(name.clone(), series_id(grain))).map(AsRef::as_ref);
-        Some(Scheduled { cluster, target, grain, policy, series, now })
+        Some(Scheduled { target, grain, policy, series, now })
     })
 }
 
@@ -129,7 +129,6 @@ fn may_retry(failure: Option<&BackupFailure>, now: Timestamp) -> bool {
 
 /// A grain whose policy uses a target.
 struct Scheduled<'a> {
-    cluster: &'a Cluster,
     target: &'a TargetState,
     grain: &'a Grain,
     policy: &'a BackupPolicy,

@@ -38,7 +38,8 @@ pub(crate) fn changes_needing_restart(grain: &Grain, new: &GrainSpec) -> Vec<&'s
         Workload::Application { app, program: _ } => (Some(app), &[]),
         Workload::Volume { pool: _, adopt: _ } => (None, &[]),
     };
-    let Resources { cpu: _, memory: _, pids: _, ids: _, disk: _, reserve: _, record_size: _ } = resources;
+    let Resources { cpu: _, memory: _, pids: _, ids: _, disk: _, reserve: _, record_size: _ } =
+        resources;
     // The other settings of the proxy are part of its routes.
     let acme = |proxy: &Option<ProxySpec>| proxy.as_ref().map(|it| it.acme.clone());
     let changes = [

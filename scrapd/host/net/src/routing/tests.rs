@@ -37,8 +37,7 @@ fn changes_add_proxy_entries_last_and_keep_those_of_other_programs() {
     let gateway = "neigh add proxy 169.254.0.1 dev scr000000000001 protocol 72";
     assert!(at(gateway) > at("route add blackhole 192.168.60.40 table main"));
     let v6 = RoutingRequirements { v4: false, addresses: BTreeMap::new(), ..requirements() };
-    let changes =
-        super::change_commands(&required_entries(&v6), &parse_entries(FRESH).unwrap());
+    let changes = super::change_commands(&required_entries(&v6), &parse_entries(FRESH).unwrap());
     assert!(
         changes.contains(&"neigh add proxy fe80::1 dev scr000000000001 protocol 72".to_owned())
     );
@@ -66,8 +65,7 @@ fn node_answers_on_the_interface_of_each_address() {
     let mut wanted = requirements();
     wanted.addresses.insert("10.0.20.40".parse().unwrap(), Some("eth0.20".to_owned()));
     wanted.addresses.insert("10.0.30.40".parse().unwrap(), None);
-    let changes =
-        change_commands(&required_entries(&wanted), &parse_entries(ARRANGED).unwrap());
+    let changes = change_commands(&required_entries(&wanted), &parse_entries(ARRANGED).unwrap());
     let expected = [
         "route add blackhole 10.0.20.40 table main metric 2147483647 proto 72",
         "route add blackhole 10.0.30.40 table main metric 2147483647 proto 72",
