@@ -53,7 +53,7 @@ pub(crate) struct Published {
     pub(crate) events: broadcast::Sender<Arc<Vec<Event>>>,
     /// The number of the snapshots that were begun. It is locked while one is built.
     pub(crate) snapshots: tokio::sync::Mutex<u64>,
-    /// Whether a state in this process has had a member that is too old for the rules of `apply`.
+    /// Whether this process has loaded a state with a member older than the last release. It is never cleared.
     pub(super) has_old_data: AtomicBool,
     hashes: RwLock<Hashes>,
     statistics: Mutex<Statistics>,

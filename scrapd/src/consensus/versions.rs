@@ -22,8 +22,8 @@ pub(super) fn old_member(cluster: &Cluster) -> Option<String> {
     ))
 }
 
-/// Returns why this node must not communicate with the sender of these headers. Version 0.1.7 sends no version, and
-/// follows the rules of the oldest member.
+/// Returns why this node must not communicate with the sender of these headers. Versions up to 0.1.7 send no
+/// version header, and apply the log by the rules of the oldest member.
 pub(super) fn refusal(cluster: &Cluster, headers: &HeaderMap) -> Option<String> {
     if headers.contains_key(wire::VERSION) {
         return None;
