@@ -13,7 +13,8 @@ pub(crate) const COPIED_ONCE: &str =
     "these paths are copied to the grain at their first use, and are not shared with this machine";
 pub(crate) const EDITS_ARRIVE: &str = "these paths are copied to the grain at their first use, and each `apply` brings \
     your edits of text files. What services write is only in the grain";
-pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push FILE GRAIN:/volumes/_project/DIR` and `pull`, \
+pub(crate) const EXCHANGE: &str = "copy files with `scrapctl push FILE GRAIN:/volumes/_project/DIR` \
+    (`_host/DIR` for an absolute path) and `pull`, \
     and a service's own data with `--keep-owners`: docs/files.md; to mount a shared volume instead, see docs/volumes.md#compose-files";
 
 /// A bound path that exists on the machine of the project.
